@@ -8,14 +8,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use model::Timestamp;
-use model::object::{DeployRecord, DeployResult, Object, Service, Stack, Task, UpdateState};
+use model::object::{DeployRecord, DeployResult, DeployStage, Object, Service, Stack, Task, UpdateState};
 use model::standing::{ServiceFault, ServiceStanding, ServiceView};
 use model::task_state::DesiredState;
 
 use crate::decision::Admitted;
 use crate::orchestrate::is_paused_by_failure;
-use crate::state::deploy_records::{has_faults, has_steps_left, has_succeeded, still_migrates};
+use crate::state::deploy_records::{has_faults, has_steps_left, has_succeeded, still_migrates, taken_over};
 use crate::state::{Scratch, State};
+use crate::txn::Action;
 pub use phrases::phrases;
 
 /// Longest wait for work that no progress deadline ends, such as a migration.
@@ -140,12 +141,12 @@ fn of_busy(view: &ServiceView<'_>, since: Timestamp, now: Timestamp) -> ServiceR
 fn judged(state: &State, stack: &Stack, record: &DeployRecord, now: Timestamp) -> DeployRecord {
     let mut next = record.clone();
     // The hook that it awaits is not its own.
-    if record.stage == model::object::DeployStage::Queued {
+    if record.stage == DeployStage::Queued {
         return next;
     }
     if has_succeeded(state, stack, record, now) {
         next.close(DeployResult::Succeeded, String::new());
-        next.leaves_faults = has_faults(state, &stack.name, now);
+        next.leaves_faults = has_faults(state, (&stack.name, record.revision), now);
         return next;
     }
     let services = || record.awaited.iter().filter_map(|id| state.service(*id));
@@ -184,6 +185,40 @@ fn judged(state: &State, stack: &Stack, record: &DeployRecord, now: Timestamp) -
 pub fn open(state: &State) -> impl Iterator<Item = &DeployRecord> {
     let all = state.stacks().flat_map(|stack| &stack.results);
     all.filter(|record| record.is_open())
+}
+
+/// The revision whose result a decision writes.
+fn written_revision(admitted: &Admitted) -> Option<u64> {
+    admitted.txn.actions.iter().find_map(|action| {
+        let Action::Put(Object::Stack(stack)) = action else {
+            return None;
+        };
+        stack.results.last().map(|record| record.revision)
+    })
+}
+
+/// The open deploy that a decision without a revision of its own joins: the last one that awaits a service that it takes over.
+pub(crate) fn joined<'a>(
+    state: &'a State,
+    admitted: &Admitted,
+    now: Timestamp,
+) -> Option<(&'a Stack, &'a DeployRecord)> {
+    if written_revision(admitted).is_some() {
+        return None;
+    }
+    let stack: &Stack = admitted.keys.iter().find_map(|key| {
+        let object = state.object(*key)?;
+        state.stack(object.stack()?)
+    })?;
+    let own = taken_over(state, &stack.name, &admitted.keys, now);
+    let mut applied = stack.results.iter().filter(|r| r.stage == DeployStage::Applied);
+    let record = applied.rfind(|r| r.awaited.iter().any(|id| own.contains(id)))?;
+    Some((stack, record))
+}
+
+/// The revision that a decision opens or joins. Its result is that of the request.
+pub fn revision_of(state: &State, admitted: &Admitted, now: Timestamp) -> Option<u64> {
+    written_revision(admitted).or_else(|| joined(state, admitted, now).map(|(_, record)| record.revision))
 }
 
 /// The next end of a monitoring period that a deploy awaits.

@@ -1,4 +1,4 @@
-//! Takes a failed atomic deploy back, once: to the objects before its revision, apart from those that must stay.
+//! Takes a failed atomic deploy back, once: to the last version that worked, apart from the objects that must stay.
 
 mod staying;
 #[cfg(test)]
@@ -24,7 +24,7 @@ use crate::stacks::{self, StackObjects, way_back};
 use crate::state::{Kind, Scratch, State};
 use crate::txn::Action;
 
-/// Makes the deploy that `admitted` opens atomic.
+/// Makes the deploy that `admitted` opens or joins atomic.
 ///
 /// # Errors
 /// [`Refusal`] below [`Level::DEPLOY_RESULTS`].
@@ -36,13 +36,14 @@ pub fn arm(
     now: Timestamp,
 ) -> Result<Admitted, Refusal> {
     level::require(state, Level::DEPLOY_RESULTS, "--atomic", "ignore it")?;
+    reopen_joined(state, &mut admitted, now);
     for action in &mut admitted.txn.actions {
         if let Action::Put(Object::Stack(stack)) = action
             && let Stack { name, results, .. } = Arc::make_mut(stack)
             && let Some(record) = results.last_mut()
             && record.is_open()
         {
-            // A retry after a failed hook continues its revision, and keeps its start unless it takes steps.
+            // A retry continues its revision, and keeps its start unless it takes steps.
             let begun = state.stack(name).and_then(|known| known.result(record.revision));
             let begun = begun.filter(|_| !record.stage.has_steps());
             let spent = begun.map_or(Duration::ZERO, |begun| now.since(begun.started_at));
@@ -51,6 +52,41 @@ pub fn arm(
         }
     }
     Ok(admitted.authored(author))
+}
+
+/// Adds the result of the deploy that a retry joins to its transaction. The leader judges it anew.
+fn reopen_joined(state: &State, admitted: &mut Admitted, now: Timestamp) {
+    let Some((known, record)) = crate::deploys::joined(state, admitted, now) else {
+        return;
+    };
+    let results = vec![DeployRecord {
+        result: DeployResult::Running,
+        cause: String::new(),
+        ended_at: None,
+        blamed: None,
+        ..record.clone()
+    }];
+    for action in &mut admitted.txn.actions {
+        if let Action::Put(Object::Stack(stack)) = action
+            && stack.id == known.id
+        {
+            Arc::make_mut(stack).results = results;
+            return;
+        }
+    }
+    let logged = Stack {
+        history: Vec::new(),
+        results,
+        ..known.clone()
+    };
+    admitted
+        .txn
+        .expect
+        .push((Key::Stack(known.id), known.meta.version));
+    admitted
+        .txn
+        .actions
+        .insert(0, Action::Put(Object::Stack(Arc::new(logged))));
 }
 
 /// The time from which the leader must take a deploy back, if its result stays as it is.
@@ -103,24 +139,29 @@ fn way_back_of<'a>(
     let begun = stack.results.last().filter(|r| r.stage.has_steps());
     let present = way_back::present_version(state, stack).max(begun.map(|r| r.revision));
     if let Some(later) = present.filter(|later| *later > record.revision) {
-        return Err(format!("a user has changed it since, in revision {later}"));
+        return Err(format!(
+            "a user has changed it since, in revision {later}: if that fails too, run `rswarm stack rollback --to good {}`",
+            stack.name
+        ));
     }
-    let number = record.revision.saturating_sub(1);
-    let objects = stacks::objects_at(state, stack, number);
-    let had_services = objects.keys().any(|key| matches!(key, Key::Service(_)));
-    let Some(target) = stack
-        .revision(StackPoint::Revision(number))
-        .filter(|_| had_services)
-    else {
-        return Err("it has no earlier version".to_owned());
+    let had_services = |target: &&StackRevision| {
+        let objects = stacks::objects_at(state, stack, target.number);
+        objects.keys().any(|key| matches!(key, Key::Service(_)))
     };
-    let parting = StackParting::new(state, stack, record.revision);
+    let Some(target) = way_back::last_working(stack, record).filter(had_services) else {
+        return Err(format!(
+            "it has no earlier version that worked: `rswarm stack history {}` lists the revisions",
+            stack.name
+        ));
+    };
+    let number = target.number;
+    let parting = StackParting::new(state, stack, number, record.revision);
     let release = releases::for_rollback(state, &stack.name, stack.release_at(number));
     let keeps_release = release.is_none() || parting.keeps_workload;
     if parting.returning.is_empty() && keeps_release && record.result != DeployResult::RolledBack {
-        return Err(format!("no change can be undone{}", parting.notes));
+        return Err(format!("no change can be undone automatically{}", parting.notes));
     }
-    Ok((&**target, parting))
+    Ok((target, parting))
 }
 
 /// Why a deploy was not taken back, for every reader of its stack. The text of a refusal may name objects of other stacks.
@@ -214,7 +255,7 @@ pub fn take_back(
     planner::admit_rollback(state, spec.clone(), number)?;
     let (blamed, cause) = (record.blamed, format!("{}{}", record.cause, parting.notes));
     record.close(DeployResult::RolledBack, cause);
-    record.blamed = blamed;
+    (record.blamed, record.back_to) = (blamed, Some(number));
     store(&mut change.scratch, name, record);
     change.scratch.occasion.is_automatic = true;
     change.scratch.occasion.bypasses_source =

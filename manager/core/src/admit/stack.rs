@@ -128,6 +128,7 @@ pub(super) fn deploy_part(
     super::deploy_phases::narrow(state, &mut stack, only);
     change.scratch.occasion.continues_revision = stack.release.is_some();
     change.deploy(stack, prune, now, ids)?;
+    change.scratch.occasion.sent = change.changes.iter().map(|c| c.key).collect();
     change.finish()
 }
 

@@ -78,6 +78,7 @@ fn is_down(state: &State, stack: &Stack, revision: &StackRevision, later: &[Obje
 }
 
 /// The revision before the last change by a user. A `down` is no target, and no change if the same objects came back.
+/// What an atomic rollback has undone is no target either.
 fn before_last_change<'a>(state: &State, stack: &'a Stack) -> Option<&'a Arc<StackRevision>> {
     let mut past = stack.clone();
     // Each round shortens the history.
@@ -85,10 +86,9 @@ fn before_last_change<'a>(state: &State, stack: &'a Stack) -> Option<&'a Arc<Sta
         let (previous, last) = (past.previous()?.number, past.history.last()?.number);
         let later = named_objects(state, stack, last);
         let is_down = |revision: &StackRevision| is_down(state, stack, revision, &later);
-        let target = stack
-            .history
-            .iter()
-            .rfind(|r| r.number <= previous && !is_down(r))?;
+        let target = stack.history.iter().rfind(|r| {
+            r.number <= previous && !is_down(r) && !stacks::way_back::is_taken_back(stack, r.number)
+        })?;
         let was_down = past
             .history
             .iter()

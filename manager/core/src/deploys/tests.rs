@@ -7,7 +7,6 @@ use model::spec::{FailureAction, RestartCondition, ServiceMode, StackSpec};
 use super::*;
 use crate::admit::{self, Steer};
 use crate::orchestrate::tests::{Sim, spec};
-use crate::txn::Action;
 
 /// Takes the steps of a script. A word that is no command deploys that image.
 fn after(level: Level, script: &str) -> Sim {

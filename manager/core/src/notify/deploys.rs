@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use model::Timestamp;
 use model::notify::{Notice, NoticeEvent, NoticeOutbox};
-use model::object::{DeployRecord, DeployResult, DeployStage, Key, Service, UpdateState};
+use model::object::{DeployRecord, DeployResult, DeployStage, Key, Service, StackPoint, UpdateState};
 
 use super::outbox::{NAMED_MAX, NOTICES_MAX};
 use crate::deploys::{ServiceResult, of_service};
@@ -137,7 +137,7 @@ fn outcome(state: &State, service: &Service, now: Timestamp) -> Option<Result<()
 /// The notice about a deploy. The first failure ends it, because other services may wait for the failed one for ever.
 fn result(state: &State, deploy: &Notice, services: &[&Service], now: Timestamp) -> Option<Notice> {
     let outcomes: Vec<_> = services.iter().map(|s| outcome(state, s, now)).collect();
-    let by = services
+    let mut by = services
         .iter()
         .find_map(|s| author(s))
         .map(|by| format!(" by {by}"))
@@ -151,10 +151,29 @@ fn result(state: &State, deploy: &Notice, services: &[&Service], now: Timestamp)
         ended_at: Some(now),
         ..deploy.clone()
     };
-    // After an atomic rollback, the services tell only of the way back.
+    let stack = services
+        .first()
+        .and_then(|first| state.stack(stack_of_service(first)?));
+    let results = stack.map_or(&[][..], |stack| &stack.results);
+    // The leader is about to decide what goes back.
+    if results.iter().any(|r| r.may_go_back && r.is_failed_atomic()) {
+        return None;
+    }
+    let is_cut_short = |r: &DeployRecord| {
+        let mut later = results.iter().filter(|next| next.revision > r.revision);
+        r.result == DeployResult::RolledBack
+            && r.started_at >= deploy.since
+            && later.any(|next| next.back_to.is_some())
+    };
+    // After a rollback of the stack, the services tell only of the way back.
     let undone = services.first().and_then(|first| {
-        let mut results = state.stack(stack_of_service(first)?)?.results.iter();
-        let record = results.rfind(|r| r.is_failed_atomic() && r.ended_at >= Some(deploy.since))?;
+        let record = results
+            .iter()
+            .rfind(|r| is_cut_short(r) || (r.is_failed_atomic() && r.ended_at >= Some(deploy.since)))?;
+        let origin = &stack?.revision(StackPoint::Revision(record.revision))?.origin;
+        if !origin.by.is_empty() {
+            by = format!(" by {}", origin.by);
+        }
         let blamed = record.blamed.and_then(|id| state.service(id));
         Some((
             blamed.map_or(&first.spec.name, |s| &s.spec.name).clone(),
@@ -173,6 +192,7 @@ fn result(state: &State, deploy: &Notice, services: &[&Service], now: Timestamp)
         s.update
             .as_ref()
             .is_some_and(|u| u.state == UpdateState::RollbackCompleted)
+            || stored(state, s).is_some_and(|r| r.back_to.is_some())
     });
     let verb = if is_back { "rolled back" } else { "deployed" };
     notice.event = NoticeEvent::Deployed;

@@ -213,6 +213,48 @@ fn a_deploy_is_told_once_with_its_result_and_not_to_another_stack() {
 }
 
 #[test]
+fn a_deploy_that_goes_back_is_one_failure() {
+    for (bad, is_atomic) in [("slow", false), ("crash", true)] {
+        let mut sim = Sim::new(2);
+        create(&mut sim, "admin", &wanted(None), false).unwrap();
+        let deploy = |sim: &mut Sim, image: &str| {
+            let mut web = spec(image, 2);
+            (web.name, web.update.failure_action) = ("shop_web".into(), model::spec::FailureAction::Pause);
+            let stack = model::spec::StackSpec {
+                namespace: "shop".into(),
+                services: vec![web],
+                ..Default::default()
+            };
+            crate::admit::deploy_stack(&sim.state, stack, false, sim.now, &mut sim.ids)
+        };
+        let events = |sim: &mut Sim, admitted: Admitted| {
+            sim.commit(admitted.txn);
+            let mut all = Vec::new();
+            for _ in 0..50 {
+                sim.commit(crate::deploys::plan(&sim.state, sim.now).txn);
+                all.extend(told(sim, 1));
+            }
+            all
+        };
+        let first = deploy(&mut sim, "a");
+        assert_eq!(events(&mut sim, first.unwrap()), [NoticeEvent::Deployed]);
+        let second = deploy(&mut sim, bad);
+        let second = if is_atomic { sim.armed(second) } else { second };
+        assert!(events(&mut sim, second.unwrap()).is_empty(), "{bad}");
+        let back = if is_atomic {
+            crate::admit::atomic::take_back(&sim.state, ("shop", 2), sim.now, &mut sim.ids)
+        } else {
+            crate::admit::rollback_stack(&sim.state, "shop", None, sim.now, &mut sim.ids)
+        };
+        assert_eq!(
+            events(&mut sim, back.unwrap()),
+            [NoticeEvent::DeployFailed],
+            "{bad}"
+        );
+    }
+}
+
+#[test]
 fn a_rollout_that_continues_over_its_failures_is_no_success() {
     // Without the new image, the old tasks stay ready.
     for bad in ["crash", "missing"] {

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use model::object::{DeployResult, Key, Object, ObjectKind, Service, Stack, StackRevision};
+use model::object::{DeployRecord, DeployResult, Key, Object, ObjectKind, Service, Stack, StackRevision};
 use model::spec::ServiceSpec;
 
 use super::{changes_by_revision, differences, objects_at};
@@ -53,6 +53,39 @@ pub fn last_good(state: &State, stack: &Stack) -> Option<u64> {
     };
     let found = stack.history.iter().rfind(|r| r.number < present && is_good(r));
     found.map(|r| r.number)
+}
+
+/// The last success before a deploy at which the services of that deploy worked. The lasting fault of another service must not
+/// cost them their later versions. A revision from a level without results counts as a success.
+pub(crate) fn last_working<'a>(stack: &'a Stack, deploy: &DeployRecord) -> Option<&'a StackRevision> {
+    let until = |number: u64| stack.history.iter().rev().filter(move |r| r.number <= number);
+    let mut own = until(deploy.revision).next()?.changed.clone();
+    own.extend(deploy.awaited.iter().copied().map(Key::Service));
+    let is_success = |number: u64| {
+        stack
+            .result(number)
+            .is_none_or(|r| r.result == DeployResult::Succeeded)
+    };
+    let has_own_fault = |number: u64| {
+        stack.result(number).is_some_and(|r| r.leaves_faults)
+            && own.iter().any(|key| {
+                let last = until(number).find(|r| r.changed.contains(key));
+                last.is_some_and(|r| !is_success(r.number))
+            })
+    };
+    let mut earlier = until(deploy.revision).skip(1).take_while(|r| !r.is_removed);
+    earlier
+        .find(|r| is_success(r.number) && !has_own_fault(r.number))
+        .map(|r| &**r)
+}
+
+/// Whether a revision lies between an atomic rollback and its target.
+pub(crate) fn is_taken_back(stack: &Stack, number: u64) -> bool {
+    let mut ways = stack
+        .results
+        .iter()
+        .filter_map(|r| r.back_to.zip(r.way_back.last()));
+    ways.any(|(target, end)| target < number && number < *end)
 }
 
 /// The volumes and folders to which the containers of a service can write. Paths such as `/etc/localtime` hold no data.

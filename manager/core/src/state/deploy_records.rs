@@ -10,6 +10,7 @@ use model::standing::ServiceView;
 use model::{Level, ServiceId, Timestamp};
 
 use super::State;
+use super::stack_history::Occasion;
 use crate::txn::Change;
 
 impl State {
@@ -52,28 +53,35 @@ pub(crate) fn has_succeeded(state: &State, stack: &Stack, record: &DeployRecord,
         })
 }
 
-/// Whether a service of a stack does not work, and its last change has not succeeded.
-pub(crate) fn has_faults(state: &State, stack: &str, now: Timestamp) -> bool {
+/// The services of a stack that do not work, and whose last change up to the revision `until` has not succeeded.
+fn unfinished<'a>(state: &'a State, (stack, until): (&str, u64), now: Timestamp) -> Vec<&'a Service> {
     let Some(stack) = state.stack(stack) else {
-        return false;
+        return Vec::new();
     };
     let mut last = BTreeMap::new();
-    for revision in &stack.history {
+    for revision in stack.history.iter().filter(|r| r.number <= until) {
         let record = stack.result(revision.number);
         last.extend(revision.changed.iter().map(|key| (*key, record)));
     }
-    last.into_iter().any(|(key, record)| {
-        let (Key::Service(id), Some(record)) = (key, record) else {
-            return false;
-        };
-        record.result != DeployResult::Succeeded
-            && state.service(id).is_some_and(|service| {
-                state
-                    .view_since(service, record.started_at)
-                    .succeeds_at()
-                    .is_none_or(|at| at > now)
-            })
-    })
+    Vec::from_iter(last.into_iter().filter_map(|(key, record)| {
+        let Key::Service(id) = key else { return None };
+        let record = record.filter(|r| r.result != DeployResult::Succeeded)?;
+        let service: &Service = state.service(id)?;
+        let at = state.view_since(service, record.started_at).succeeds_at();
+        at.is_none_or(|at| at > now).then_some(service)
+    }))
+}
+
+/// Whether a service has not recovered from a change up to this revision of a stack.
+pub(crate) fn has_faults(state: &State, revision: (&str, u64), now: Timestamp) -> bool {
+    !unfinished(state, revision, now).is_empty()
+}
+
+/// The unfinished services that a deploy takes over, because it has `sent` them. A hook belongs to the deploy that ran it.
+pub(crate) fn taken_over(state: &State, stack: &str, sent: &[Key], now: Timestamp) -> Vec<ServiceId> {
+    let all = unfinished(state, (stack, u64::MAX), now).into_iter();
+    let own = all.filter(|s| sent.contains(&Key::Service(s.id)) && !state.is_hook(s));
+    own.map(|s| s.id).collect()
 }
 
 /// Whether the last rollout of a service goes, or went, back to an earlier spec.
@@ -102,13 +110,14 @@ pub(super) fn replacement(change: &Change) -> Option<(ServiceId, (&str, DeployRe
     Some((id, (name, DeployResult::Superseded)))
 }
 
-/// Completes a stack whose last revision the `changes` have made or continued. `back_to` is the target of a rollback of the stack.
+/// Completes a stack whose last revision the `changes` have made or continued.
 pub(super) fn with_new_result(
     (before, after): (&State, &State),
     mut stack: Stack,
     changes: &[Change],
-    back_to: Option<u64>,
+    occasion: &Occasion,
 ) -> Stack {
+    let back_to = occasion.back_to;
     let last = stack.history.last().cloned();
     let Some(revision) = last.filter(|_| before.level() >= Level::DEPLOY_RESULTS) else {
         return stack;
@@ -127,7 +136,7 @@ pub(super) fn with_new_result(
         let own = own.min_by_key(|(_, result)| *result != DeployResult::RolledBack);
         if has_succeeded(before, &stack, record, now) {
             record.close(DeployResult::Succeeded, String::new());
-            record.leaves_faults = has_faults(before, &stack.name, now);
+            record.leaves_faults = has_faults(before, (&stack.name, record.revision), now);
         } else if record.result == DeployResult::Failed {
             // If its services heal from now on, that is the work of the new revision.
             if is_undone || !replaced.is_empty() {
@@ -153,14 +162,16 @@ pub(super) fn with_new_result(
         }
     }
     // The entry of an automatic rollback also has the progress of other rollouts.
-    let awaited = Vec::from_iter(revision.changed.iter().filter_map(|key| {
+    let mut awaited = Vec::from_iter(revision.changed.iter().filter_map(|key| {
         let Key::Service(id) = *key else { return None };
         (after.service(id).is_some() && (!revision.is_automatic || replaced.contains_key(&id))).then_some(id)
     }));
+    let earlier = taken_over(before, &stack.name, &occasion.sent, now).into_iter();
+    awaited.extend(earlier.filter(|id| !revision.changed.contains(&Key::Service(*id))));
     results.push(DeployRecord {
         revision: number,
         back_to,
-        leaves_faults: awaited.is_empty() && has_faults(after, &stack.name, now),
+        leaves_faults: awaited.is_empty() && has_faults(after, (&stack.name, number), now),
         result: if awaited.is_empty() {
             DeployResult::Succeeded
         } else {

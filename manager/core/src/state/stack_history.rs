@@ -43,6 +43,8 @@ pub(crate) struct Occasion {
     pub(crate) is_later_step: bool,
     /// The revision to which the whole stack returns.
     pub(crate) back_to: Option<u64>,
+    /// The objects that a deploy names, also the unchanged ones.
+    pub(crate) sent: Vec<Key>,
     /// Whether no user asked for the changes.
     pub(crate) is_automatic: bool,
 }
@@ -240,7 +242,7 @@ pub(super) fn next(
         (before, after),
         stack,
         changes,
-        occasion.back_to,
+        occasion,
     ))
 }
 

@@ -120,5 +120,6 @@ async fn way_back(
         ));
         return Ok(code);
     }
+    render::progress(&format!("The rollback of stack {stack} has succeeded"));
     Ok(ROLLED_BACK)
 }

@@ -119,6 +119,7 @@ fn an_atomic_rollback_neither_pauses_nor_repeats_its_commit() {
     let mut sim = following();
     let first = shop(&sim);
     assert!(deploys(&mut sim, &first, "a"));
+    sim.run(30);
     let mut service = spec("slow", 1);
     service.name = "shop_web".into();
     let stack = StackSpec {

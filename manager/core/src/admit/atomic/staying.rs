@@ -34,9 +34,9 @@ fn changed_name(change: &Change) -> ObjectName {
         .unwrap_or_default()
 }
 
-/// The changes of a deploy, parted into those that go back and those that stay.
+/// The changes from the target of a rollback up to a deploy, parted into those that go back and those that stay.
 pub(super) struct StackParting {
-    /// The objects that become as they were before the deploy.
+    /// The objects that become as they were at the target.
     pub(super) returning: BTreeSet<ObjectName>,
     /// The modes of the services that a user has scaled since.
     pub(super) scaled: BTreeMap<String, ServiceMode>,
@@ -49,17 +49,17 @@ pub(super) struct StackParting {
 }
 
 impl StackParting {
-    pub(super) fn new(state: &State, stack: &Stack, revision: u64) -> Self {
+    pub(super) fn new(state: &State, stack: &Stack, target: u64, revision: u64) -> Self {
         let at = |number| objects_at(state, stack, number).into_values();
-        let own = BTreeSet::from_iter(
-            differences(at(revision - 1), at(revision))
-                .iter()
-                .map(changed_name),
-        );
-        let mut changes = differences(at(revision - 1), at(u64::MAX));
+        let own = BTreeSet::from_iter(differences(at(target), at(revision)).iter().map(changed_name));
+        let mut changes = differences(at(target), at(u64::MAX));
         let count = changes.len();
-        changes.retain(|change| own.contains(&changed_name(change)));
-        let specs = Vec::from_iter(at(revision - 1).chain(at(u64::MAX)).filter_map(Service::of));
+        changes.retain(|change| {
+            own.contains(&changed_name(change)) && !stack.manual_files.contains(&change.key)
+        });
+        let since = stack.history.iter().filter(|r| r.number > target);
+        let replaced = Vec::from_iter(since.flat_map(|r| &r.before).cloned().filter_map(Service::of));
+        let specs = Vec::from_iter(at(target).chain(at(u64::MAX)).filter_map(Service::of));
         let needs = specs.iter().flat_map(|s| &s.spec.task.depends_on);
         let awaited = needs.filter(|on| on.condition == DependencyCondition::Completed);
         let awaited = BTreeSet::from_iter(awaited.map(|on| on.service.as_str()));
@@ -68,8 +68,9 @@ impl StackParting {
                 .iter()
                 .filter_map(|c| UndoneService::of(state, c, &awaited)),
         );
-        let hooks = stack.release_at(revision).map_or(&[][..], |r| &r.before_upgrade);
-        let staying = staying(state, &services, hooks);
+        let releases = (target + 1..=revision).filter_map(|number| stack.release_at(number));
+        let hooks = Vec::from_iter(releases.flat_map(|r| &r.before_upgrade).cloned());
+        let staying = staying(state, &services, &replaced, &hooks);
         let is_needed = |object: &Object| {
             let mut users = staying.iter().filter_map(|(s, _)| s.new.as_ref());
             users.any(|s| refers_to(&s.spec, object))
@@ -98,11 +99,14 @@ impl StackParting {
             let spec = &state.service(then.id)?.spec;
             (spec.mode != then.spec.mode).then(|| (spec.name.clone(), spec.mode.clone()))
         }));
+        let left = format!(
+            "left as deployed, until you run `rswarm stack rollback --to {target} {}`",
+            stack.name
+        );
         Self {
             is_whole: returning.len() == count && scaled.is_empty(),
             keeps_workload: staying.iter().any(|(s, _)| !s.is_job),
-            notes: listed("left as deployed", &kept)
-                + &listed("secrets with their earlier content", &secrets),
+            notes: listed(&left, &kept) + &listed("secrets with their earlier content", &secrets),
             returning,
             scaled,
         }
@@ -164,12 +168,20 @@ impl UndoneService {
         })
     }
 
-    /// Why the service stays, whatever the others do.
-    fn own_reason(&self, state: &State) -> Option<&'static str> {
+    /// Why the service stays, whatever the others do. `replaced` has the versions that services have had since the target.
+    fn own_reason(&self, state: &State, replaced: &[Arc<Service>]) -> Option<&'static str> {
         if self.is_job {
             return Some("it is a job");
         }
-        let (old, new) = (self.old.as_ref().map(|s| &*s.spec), self.new.as_ref()?);
+        let old = self.old.as_ref().map(|s| &*s.spec);
+        let Some(new) = &self.new else {
+            // A removed service has no tasks that could prove anything.
+            let old = old?;
+            let mut versions = replaced.iter().filter(|s| s.spec.name == self.name);
+            return versions
+                .any(|s| !old.task.runs_like(&s.spec.task) && common_place(old, &s.spec).is_some())
+                .then_some("a later version may have written data before its removal");
+        };
         let writes = self
             .old
             .iter()
@@ -202,11 +214,12 @@ impl UndoneService {
 fn staying<'a>(
     state: &State,
     services: &'a [UndoneService],
+    replaced: &[Arc<Service>],
     hooks: &[String],
 ) -> Vec<(&'a UndoneService, String)> {
     let (mut found, mut rest) = (Vec::new(), Vec::new());
     for service in services {
-        match service.own_reason(state) {
+        match service.own_reason(state, replaced) {
             Some(why) => found.push((service, why.to_owned())),
             None => rest.push(service),
         }

@@ -69,7 +69,9 @@ fn files(step: &str) -> StackSpec {
             },
         }];
     }
-    stack.services.extend([web, db]);
+    stack
+        .services
+        .extend([web, db].into_iter().filter(|s| s.task.container.image != "none"));
     stack
 }
 
@@ -86,7 +88,7 @@ impl Sim {
     }
 }
 
-/// Each step is a deploy, or the target of a rollback.
+/// Each step is a deploy, or the target of a rollback. The step after a `brief` one comes before its end.
 fn after(script: &str) -> Sim {
     let mut sim = Sim::new(1);
     sim.write_at(Level::OURS);
@@ -99,19 +101,27 @@ fn after(script: &str) -> Sim {
                 sim.now,
                 &mut sim.ids,
             ),
-            Err(_) => admit::deploy_stack(&sim.state, files(step), false, sim.now, &mut sim.ids),
+            Err(_) => admit::deploy_stack(
+                &sim.state,
+                files(step),
+                step.contains("prune"),
+                sim.now,
+                &mut sim.ids,
+            ),
         };
         if step.ends_with("atomic") {
             decision = sim.armed(decision);
         }
         sim.commit(decision.unwrap().txn);
-        let deploy = (
-            "shop",
-            sim.state.stack("shop").unwrap().history.last().unwrap().number,
-        );
-        for _ in 0..150 {
+        let seconds = if step.contains("brief") { 20 } else { 150 };
+        for _ in 0..seconds {
             sim.run(1);
             sim.commit(deploys::plan(&sim.state, sim.now).txn);
+            let mut results = sim.state.stack("shop").unwrap().results.iter();
+            let Some(due) = results.find(|r| due_at(r).is_some_and(|at| at <= sim.now)) else {
+                continue;
+            };
+            let deploy = ("shop", due.revision);
             let back = take_back(&sim.state, deploy, sim.now, &mut sim.ids);
             let back = back.unwrap_or_else(|why| give_up(&sim.state, deploy, Some(why.kind()), sim.now));
             sim.commit(back.txn);
@@ -133,7 +143,13 @@ fn an_atomic_deploy_goes_back_but_for_data_and_guards() {
         ("a,a crash,b,closed,atomic", RolledBack, "a,b", "allow list"),
         ("a,a,job crash,b,job,atomic", RolledBack, "a,b", "shop_job (it is a job), service shop_db (with shop_job)"),
         ("crash,a,atomic", Failed, "crash,a", "no earlier version"),
-        ("crash,a slow,a,atomic b,b", RolledBack, "b,b", ""),
+        ("crash,a slow,a,atomic b,b", Failed, "b,b", "no earlier version that worked"),
+        ("a,a slow,a,brief slow,a,atomic", RolledBack, "a,a", ""),
+        ("a,a slow,a,brief,atomic crash,a,atomic", RolledBack, "a,a", ""),
+        ("a,a slow,a,brief,atomic slow,b,atomic", RolledBack, "a,a", ""),
+        ("a,a crash,a crash,b,atomic", RolledBack, "a,a", ""),
+        ("a,a,writes slow,b,writes,brief crash,b,writes,atomic", RolledBack, "a,b", "--to 1 shop`: service shop_db"),
+        ("a,a a,crash b,none crash,none,atomic", RolledBack, "b,crash", ""),
     ];
     for (script, result, images, cause) in rows {
         let state = after(script).state;
@@ -142,7 +158,7 @@ fn an_atomic_deploy_goes_back_but_for_data_and_guards() {
             .unwrap()
             .results
             .iter()
-            .find(|r| r.is_atomic)
+            .rfind(|r| r.is_atomic)
             .unwrap();
         let found = ["shop_web", "shop_db"].map(|name| {
             let service = state.services().find(|s| s.spec.name == name).unwrap();
@@ -158,6 +174,42 @@ fn an_atomic_deploy_goes_back_but_for_data_and_guards() {
             "{script}: {record:?}"
         );
         assert_eq!(record.way_back.is_empty(), result != RolledBack, "{script}");
+    }
+}
+
+#[test]
+fn an_unchanged_retry_joins_the_revision_of_its_unfinished_services() {
+    for (script, retry, revision) in [
+        ("a,a slow,b,brief", "slow,b", Some(2)),
+        ("a,a slow,a,brief", "none,a", None),
+        ("a,a b,a", "b,a", None),
+    ] {
+        let mut sim = after(script);
+        let again = admit::deploy_stack(&sim.state, files(retry), false, sim.now, &mut sim.ids).unwrap();
+        assert_eq!(
+            deploys::revision_of(&sim.state, &again, sim.now),
+            revision,
+            "{script}"
+        );
+    }
+}
+
+#[test]
+fn a_removed_writer_does_not_return_to_the_data_of_a_later_version() {
+    let state = after("a,a,writes slow,b,writes,brief crash,none,prune,atomic").state;
+    assert_eq!(state.stack("shop").unwrap().result(3).unwrap().result, RolledBack);
+    assert_eq!(state.named(Kind::Service, "shop_db"), None);
+}
+
+#[test]
+fn a_plain_rollback_skips_what_the_cluster_has_taken_back() {
+    for script in [
+        "a,a slow,a,brief,atomic slow,a,three",
+        "a,a slow,a,brief crash,a,atomic",
+    ] {
+        let state = after(script).state;
+        let target = admit::find_revision(&state, state.stack("shop").unwrap(), None);
+        assert_eq!(target.unwrap().number, 1, "{script}");
     }
 }
 

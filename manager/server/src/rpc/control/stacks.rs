@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use manager_core::access::{self, Sight};
 use manager_core::admit::{self, Pinning, ResolveImage, StackVerdict};
-use manager_core::{Action, Admitted, Change, Refusal, State, deploys, preview, stacks};
+use manager_core::{Admitted, Change, Refusal, State, deploys, preview, stacks};
 use model::access::{Rights, Role};
 use model::object::{Key, Object, REMOVED_STACK_AGE, SourceRole, Stack, StackPoint, StackRevision};
 use model::spec::DeployPhase;
@@ -35,7 +35,7 @@ impl ControlRpc {
         let (tell, decided) = tokio::sync::watch::channel(None);
         let decision: Decision = Box::new(move |state, now, ids| {
             let admitted = decision(state, now, ids)?;
-            tell.send_replace(Some(new_revision(&admitted).unwrap_or(0)));
+            tell.send_replace(Some(deploys::revision_of(state, &admitted, now).unwrap_or(0)));
             Ok(admitted)
         });
         crash::point("stack.before_commit");
@@ -193,14 +193,6 @@ impl ControlRpc {
             Ok(admitted)
         }))
     }
-}
-
-/// The revision whose result a decision opens.
-fn new_revision(admitted: &Admitted) -> Option<u64> {
-    admitted.txn.actions.iter().find_map(|action| match action {
-        Action::Put(Object::Stack(stack)) => stack.results.last().map(|record| record.revision),
-        _ => None,
-    })
 }
 
 /// The revision that a repeated request has made at its first attempt, in the log entry `index`.
