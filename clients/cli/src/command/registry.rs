@@ -141,7 +141,7 @@ pub(crate) async fn renew(
         return Ok(String::new());
     };
     let auth = login_for(name).await?;
-    let renewal = images::renew(client, Some(old), new, auth, share_login).await?;
+    let renewal = images::renew(client, Some(old), new, auth, share_login, true).await?;
     if let Some(warning) = renewal.warning {
         render::warn(&format!("service {}: {warning}", new.name));
     }

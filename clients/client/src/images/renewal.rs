@@ -1,27 +1,28 @@
 //! Chooses the image of a service whose client has not resolved its name.
 //!
-//! Docker pulls such a name for each new task. Here only an update that replaces all tasks takes a newer image of the registry, so a
-//! scaling, a crash or a move never mixes versions.
+//! Docker pulls such a name for each new task. Here all tasks run one image, and `choose` tells which updates change it.
 
 use model::Level;
 use model::spec::{ImageRef, ServiceSpec};
 use proto::host::RegistryAuth;
 use tonic::{Code, Status};
 
-use super::{ask, is_open, login_stack, or_copy_of_service, question};
+use super::{ask, find_in_cluster, is_open, login_stack, or_copy_of_service, question};
 use crate::calls::{CallError, Client};
-use crate::stack::older_build;
+use crate::stack::{build_of, older_build};
 
 /// What [`renew`] has found, apart from the image that it has written into the spec.
 #[derive(Debug, Clone, Default)]
 pub struct ImageRenewal {
     /// The image that the leader takes if the update replaces the tasks anyway; empty: none.
     pub for_new_tasks: String,
+    /// Whether the update takes an image of the nodes. Then the leader must resolve even a name that has not changed.
+    pub takes_copy: bool,
     /// Why the image may not be the newest.
     pub warning: Option<String>,
 }
 
-/// The name that a new spec leaves to the cluster. A digest stays, unless the cluster has added it and the update is forced.
+/// The name that a new spec leaves to the cluster. A digest stays, except in a forced update of a service that `renews_image`.
 pub fn name_to_renew<'a>(old: Option<&ServiceSpec>, new: &'a ServiceSpec) -> Option<&'a str> {
     let sent = new.task.container.image.as_str();
     let is_asked = old.is_some_and(|old| {
@@ -30,37 +31,76 @@ pub fn name_to_renew<'a>(old: Option<&ServiceSpec>, new: &'a ServiceSpec) -> Opt
     (is_asked || is_open(sent)).then(|| ImageRef::shown(sent))
 }
 
+/// Which image an update takes under the name that the service has already.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Take {
+    Running,
+    /// What a user has built, pulled or pushed on a node.
+    OfNodes,
+    Newest,
+}
+
+/// Returns what an update takes in any case, and whether it takes the newest image if it replaces the tasks. Only the leader knows
+/// that, because a difference can be a mere spelling.
+fn choose(old: &ServiceSpec, new: &ServiceSpec, echoes_image: bool) -> (Take, bool) {
+    let (had, sent) = (&old.task.container, &new.task.container);
+    let mut task = new.task.clone();
+    task.container.image.clone_from(&had.image);
+    task.container.labels.clone_from(&had.labels);
+    let is_echo = sent.image == had.image;
+    let is_scaled_or_labelled = new.mode != old.mode || new.labels != old.labels || sent.labels != had.labels;
+    let take = if echoes_image && !is_echo {
+        Take::Newest
+    } else if is_scaled_or_labelled || (is_echo && new != old) {
+        Take::Running
+    } else {
+        Take::OfNodes
+    };
+    (take, !task.runs_like(&old.task))
+}
+
 /// Resolves the [`name_to_renew`] of a service. `old` is its present spec, and `shares_login` tells whether the command stores `auth`.
+/// A client that `echoes_image` sends the stored image back unless its user names one.
 pub async fn renew<E: CallError>(
     client: &Client<E>,
     old: Option<&ServiceSpec>,
     new: &mut ServiceSpec,
     auth: Option<RegistryAuth>,
     shares_login: bool,
+    echoes_image: bool,
 ) -> Result<ImageRenewal, E> {
     let mut renewal = ImageRenewal::default();
-    let had = old.map(|old| old.task.container.image.as_str());
+    let sent = new.task.container.image.clone();
     let Some(name) = name_to_renew(old, new).map(str::to_owned) else {
-        new.renews_image &= had == Some(new.task.container.image.as_str());
+        new.renews_image &= old.is_some_and(|old| old.task.container.image == sent);
         return Ok(renewal);
     };
     if client.info().await?.level < Level::RENEWED_IMAGES.number() {
         return Ok(renewal);
     }
-    new.renews_image = true;
-    let kept = had.filter(|had| ImageRef::parse(had).key() == ImageRef::parse(&name).key());
-    if let Some(kept) = kept {
-        kept.clone_into(&mut new.task.container.image);
+    let old =
+        old.filter(|old| ImageRef::parse(&old.task.container.image).key() == ImageRef::parse(&name).key());
+    let (take, offers) = old.map_or((Take::Newest, false), |old| choose(old, new, echoes_image));
+    let running = old.map(|old| old.task.container.image.as_str());
+    running.unwrap_or(&name).clone_into(&mut new.task.container.image);
+    new.renews_image &= old.is_some();
+
+    // A client that repeats its spec asks no registry, unless a node has another image.
+    let copy = other_copy(client, &name, running).await;
+    let wants_newest = take == Take::Newest || offers;
+    if !wants_newest && (take == Take::Running || copy.is_none()) {
+        renewal.warning = copy
+            .filter(|_| running != Some(sent.as_str()))
+            .map(|_| not_taken(&name));
+        return Ok(renewal);
     }
-    // Only the leader knows whether a difference is more than a spelling.
-    let keeps_tasks = old.is_some_and(|old| new.task.runs_like(&old.task));
-    let mut request = question(Some(login_stack(new)), &name, auth, kept);
-    request.cluster_only = keeps_tasks;
-    let mut found = match ask(client, request).await {
+    let found = match ask(client, question(Some(login_stack(new)), &name, auth, running)).await {
         // The leader judges the name and the user. One who may only restart a service keeps its image.
         Err(status) if matches!(status.code(), Code::InvalidArgument | Code::PermissionDenied) => {
-            renewal.warning = (!keeps_tasks)
-                .then(|| format!("the image {name} may not be the newest: {}", status.message()));
+            renewal.warning = Some(format!(
+                "the image {name} may not be the newest: {}",
+                status.message()
+            ));
             return Ok(renewal);
         }
         found => found?,
@@ -68,29 +108,113 @@ pub async fn renew<E: CallError>(
     if found.is_refused(false, shares_login) {
         return Err(Status::failed_precondition(found.login_error(&new.name)).into());
     }
-    if kept.is_none() {
-        found = or_copy_of_service(client, &name, found).await?;
-    }
-    renewal.warning = found.notice();
     let is_built = found.is_found && is_open(&found.image);
-    match kept {
-        None => new.task.container.image = found.image,
-        // No client can name a build by a digest, so its name asks for the newest one.
-        Some(running) if is_built && !is_open(running) => {
-            renewal.warning = older_build(client, &name, running).await;
-            if renewal.warning.is_none() {
-                new.task.container.image = found.image;
-            }
+    new.renews_image |= is_built;
+    let Some(running) = running else {
+        let found = or_copy_of_service(client, &name, found).await?;
+        (renewal.warning, new.task.container.image) = (found.notice(), found.image);
+        return Ok(renewal);
+    };
+    if is_built && let Some(why) = older_build(client, &name, running).await {
+        renewal.warning = Some(why);
+        return Ok(renewal);
+    }
+    let is_answered = found.is_found && found.warning.is_none();
+    // A pull of long ago must not take the service back, unless the registry has gone back too.
+    let takes_copy = take != Take::Running
+        && (copy.as_ref()).is_some_and(|(image, is_newer)| *is_newer || *image == found.image);
+    let is_other = if is_built {
+        copy.is_some()
+    } else {
+        found.image != running
+    };
+    renewal.warning = if !is_answered {
+        if takes_copy {
+            found.warning.clone()
+        } else {
+            found.notice()
         }
-        Some(_) if found.is_found && !keeps_tasks => renewal.for_new_tasks = found.image,
-        Some(_) => {}
+    } else if is_other && !is_open(&sent) {
+        Some(format!(
+            "the forced update takes the newest image {name} in place of {sent}"
+        ))
+    } else {
+        (is_other && !wants_newest && !takes_copy).then(|| not_taken(&name))
+    };
+    if is_answered && take == Take::Newest {
+        new.task.container.image = found.image;
+        return Ok(renewal);
+    }
+    if takes_copy && let Some((image, _)) = copy {
+        (new.task.container.image, renewal.takes_copy) = (image, true);
+    }
+    if is_answered && offers {
+        renewal.for_new_tasks = found.image;
     }
     Ok(renewal)
+}
+
+/// The image that a user has put on a node under this name, unless it is the running one, and whether it was built later.
+async fn other_copy<E: CallError>(
+    client: &Client<E>,
+    name: &str,
+    running: Option<&str>,
+) -> Option<(String, bool)> {
+    let running = running?;
+    let copy = find_in_cluster(client, name).await.ok()?;
+    if !copy.is_found || (copy.image == running && !is_open(running)) {
+        return None;
+    }
+    match (build_of(client, name).await, build_of(client, running).await) {
+        (Some((id, built_ms)), Some((running_id, running_ms))) if !is_open(running) => {
+            (id != running_id).then_some((copy.image, built_ms > running_ms))
+        }
+        _ => Some((copy.image, false)),
+    }
+}
+
+fn not_taken(name: &str) -> String {
+    format!(
+        "the service keeps its image, which may not be the newest. To take that, run `docker service update --image {name} SERVICE`"
+    )
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_update_takes_the_image_that_it_asks_for() {
+        use Take::{Newest, OfNodes, Running};
+        const PINNED: &str = "app:1@sha256:0a";
+        for row @ (had, change, echoes_image, wanted) in [
+            (PINNED, "nothing", true, (Newest, false)),
+            (PINNED, "mode", true, (Newest, false)),
+            (PINNED, "nothing", false, (OfNodes, false)),
+            (PINNED, "ports", false, (OfNodes, false)),
+            (PINNED, "force", false, (OfNodes, true)),
+            (PINNED, "mode", false, (Running, false)),
+            (PINNED, "label", false, (Running, false)),
+            (PINNED, "container label", false, (Running, false)),
+            ("app:1", "nothing", true, (OfNodes, false)),
+            ("app:1", "mode", true, (Running, false)),
+            ("app:1", "ports", true, (Running, false)),
+            ("app:1", "force", true, (Running, true)),
+        ] {
+            let (mut old, mut new) = (ServiceSpec::default(), ServiceSpec::default());
+            (old.task.container.image, new.task.container.image) = (had.into(), "app:1".into());
+            let label = [("a".to_owned(), "b".to_owned())];
+            match change {
+                "mode" => new.mode = model::spec::ServiceMode::Global,
+                "ports" => new.exposed_ports.push(80),
+                "force" => new.task.force_update = 1,
+                "label" => new.labels.extend(label),
+                "container label" => new.task.container.labels.extend(label),
+                _ => {}
+            }
+            assert_eq!(choose(&old, &new, echoes_image), wanted, "{row:?}");
+        }
+    }
 
     #[test]
     fn only_a_forced_update_drops_a_digest_and_only_one_of_the_cluster() {

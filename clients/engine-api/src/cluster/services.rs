@@ -195,7 +195,8 @@ pub(crate) async fn create(
 ) -> Result<(StatusCode, Json<Value>), ApiError> {
     let mut wanted = client::spec::service(&body, None, &known(&daemon, &body).await?.names())?;
     check_managers_know(&daemon, &wanted).await?;
-    let renewal = client::images::renew(&daemon, None, &mut wanted, images::login(&headers), true).await?;
+    let renewal =
+        client::images::renew(&daemon, None, &mut wanted, images::login(&headers), true, false).await?;
     share_login(&daemon, &headers, &mut wanted).await?;
     let mut reply = daemon.create(daemon.service_message(&wanted).await).await?;
     reply.warnings.extend(renewal.warning);
@@ -230,14 +231,18 @@ pub(crate) async fn update(
         keep_newer_settings(api, &stored.spec.task.container, &mut wanted.task.container);
         check_managers_know(&daemon, &wanted).await?;
         let login = images::login(&headers);
-        let renewal = client::images::renew(&daemon, Some(&*stored.spec), &mut wanted, login, true).await?;
+        // The docker command sends a bare name if its own lookup fails. That names no stack, so it gets no stored login.
+        let echoes = super::swarm::is_docker_command(&headers);
+        let renewal =
+            client::images::renew(&daemon, Some(&*stored.spec), &mut wanted, login, true, echoes).await?;
         share_login(&daemon, &headers, &mut wanted).await?;
         let spec = daemon.service_message(&wanted).await;
         let request = UpdateRequest {
             reference: stored.id.to_string(),
             version,
             spec: Some(Spec { spec: Some(spec) }),
-            no_resolve_image: wanted.task.container.image == stored.spec.task.container.image,
+            no_resolve_image: !renewal.takes_copy
+                && wanted.task.container.image == stored.spec.task.container.image,
             image_for_new_tasks: renewal.for_new_tasks,
         };
         let mut reply = daemon.reply(daemon.control().update(request).await).await?;

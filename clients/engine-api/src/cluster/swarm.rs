@@ -40,6 +40,12 @@ pub(crate) async fn describe(daemon: &Daemon) -> Result<(Arc<Cluster>, Value), A
     Ok((found, shown))
 }
 
+/// Whether a request comes from the docker command, and not from a library.
+pub(super) fn is_docker_command(headers: &HeaderMap) -> bool {
+    let agent = headers.get(header::USER_AGENT);
+    agent.is_some_and(|agent| agent.as_bytes().starts_with(b"Docker-Client/"))
+}
+
 /// `GET /swarm`. Only administrators get the join tokens.
 pub(crate) async fn inspect(
     Extension(daemon): Extension<Daemon>,
@@ -48,9 +54,7 @@ pub(crate) async fn inspect(
 ) -> Result<Json<Value>, ApiError> {
     let (_, mut shown) = describe(&daemon).await?;
     // Libraries read the settings here. The docker command would print an empty token, so it gets the refusal of the daemon.
-    let agent = headers.get(header::USER_AGENT);
-    let is_command = agent.is_some_and(|agent| agent.as_bytes().starts_with(b"Docker-Client/"));
-    if !is_command && entrance.is_confined(&daemon).await? {
+    if !is_docker_command(&headers) && entrance.is_confined(&daemon).await? {
         shown["JoinTokens"] = json!({"Worker": "", "Manager": ""});
         return Ok(Json(shown));
     }

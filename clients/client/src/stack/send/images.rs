@@ -125,7 +125,7 @@ pub(crate) fn split_tags(new: &[ServiceSpec], stored: &[Arc<ServiceSpec>]) -> Ve
 }
 
 /// Returns the ID of an image and the time of its build, in milliseconds since 1970. Absent: no node that answers knows both.
-async fn build_of<E: CallError>(client: &Client<E>, image: &str) -> Option<(String, u64)> {
+pub(crate) async fn build_of<E: CallError>(client: &Client<E>, image: &str) -> Option<(String, u64)> {
     let (id, holders) = holders_of(client, image).await?;
     let mut nodes = vec![None];
     nodes.extend(holders.iter().take(HOLDERS_MAX).map(|id| id.parse().ok()));
