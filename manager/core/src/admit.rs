@@ -27,6 +27,7 @@ mod network;
 mod node;
 pub(crate) mod node_effects;
 pub mod older_client;
+mod older_upgrades;
 mod owner;
 mod pin;
 mod placement;

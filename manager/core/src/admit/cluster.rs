@@ -240,7 +240,7 @@ pub(super) fn edit_cluster(
     Ok(Admitted::new(scratch, vec![Key::Cluster]))
 }
 
-/// Stores the cluster object, and migrates the stored volumes if its level rises.
+/// Stores the cluster object, and migrates the stored volumes and stacks if its level rises.
 pub(super) fn put_cluster(scratch: &mut Scratch, cluster: Cluster) {
     let (old, new) = (scratch.level(), cluster.level);
     scratch.put(Object::Cluster(Arc::new(cluster)));
@@ -249,6 +249,9 @@ pub(super) fn put_cluster(scratch: &mut Scratch, cluster: Cluster) {
     }
     if old < Level::VOLUME_OWNERS && new >= Level::VOLUME_OWNERS {
         crate::state::volumes::owner::record_all(scratch);
+    }
+    if old < Level::DEPLOY_STEPS && new >= Level::DEPLOY_STEPS {
+        super::older_upgrades::pass_hooks(scratch);
     }
 }
 

@@ -139,7 +139,7 @@ pub(super) fn last_run(job: &Service) -> Option<RunState> {
 }
 
 /// The name of a job for upgrades that has kept the workloads of a revision from starting.
-fn unfinished_migration(state: &State, record: &Stack, number: u64) -> Option<String> {
+pub(super) fn unfinished_migration(state: &State, record: &Stack, number: u64) -> Option<String> {
     let services = Vec::from_iter(
         stacks::objects_at(state, record, number)
             .into_values()

@@ -78,7 +78,8 @@ fn is_down(state: &State, stack: &Stack, revision: &StackRevision, later: &[Obje
 }
 
 /// The revision before the last change by a user. A `down` is no target, and no change if the same objects came back.
-/// What an atomic rollback has undone is no target either.
+/// What an atomic rollback has undone is no target either. A revision that lacks its migration stands for the last one
+/// that does not, if both have the same workloads.
 fn before_last_change<'a>(state: &State, stack: &'a Stack) -> Option<&'a Arc<StackRevision>> {
     let mut past = stack.clone();
     // Each round shortens the history.
@@ -86,15 +87,20 @@ fn before_last_change<'a>(state: &State, stack: &'a Stack) -> Option<&'a Arc<Sta
         let (previous, last) = (past.previous()?.number, past.history.last()?.number);
         let later = named_objects(state, stack, last);
         let is_down = |revision: &StackRevision| is_down(state, stack, revision, &later);
-        let target = stack.history.iter().rfind(|r| {
+        let mut targets = stack.history.iter().rev().filter(|r| {
             r.number <= previous && !is_down(r) && !stacks::way_back::is_taken_back(stack, r.number)
-        })?;
+        });
+        let target = targets.next()?;
         let was_down = past
             .history
             .iter()
             .any(|r| r.number > target.number && is_down(r));
         if !was_down || !stacks::differences(named_objects(state, stack, target.number), later).is_empty() {
-            return Some(target);
+            let migrated = std::iter::once(target)
+                .chain(targets)
+                .find(|r| hook_jobs::unfinished_migration(state, stack, r.number).is_none())
+                .filter(|r| stacks::way_back::has_same_workloads(state, stack, r.number, target.number));
+            return Some(migrated.unwrap_or(target));
         }
         past.history.retain(|r| r.number <= target.number);
     }

@@ -88,6 +88,13 @@ pub(crate) fn is_taken_back(stack: &Stack, number: u64) -> bool {
     ways.any(|(target, end)| target < number && number < *end)
 }
 
+/// Whether the services of two revisions differ only in jobs and in numbers of replicas.
+pub(crate) fn has_same_workloads(state: &State, stack: &Stack, one: u64, other: u64) -> bool {
+    let is_workload = |object: &Object| matches!(object, Object::Service(s) if !s.spec.mode.is_job());
+    let at = |number| objects_at(state, stack, number).into_values().filter(is_workload);
+    one == other || differences(at(one), at(other)).iter().all(only_scales)
+}
+
 /// The volumes and folders to which the containers of a service can write. Paths such as `/etc/localtime` hold no data.
 pub(crate) fn written_places(spec: &ServiceSpec) -> Vec<String> {
     let paths = spec.task.host_paths();
@@ -128,10 +135,14 @@ pub fn warnings(state: &State, stack: &Stack, number: u64) -> Vec<String> {
     }));
     let good = last_good(state, stack);
     let result = stack.result(number).map(|record| record.result);
+    let last = stack.history.last();
+    let undoes_deploy = last.is_some_and(|r| r.number > number && r.origin.cause == DEPLOY);
     let doubt = if matches!(result, Some(DeployResult::Failed | DeployResult::RolledBack)) {
         format!("revision {number} of stack {name} did not succeed")
     } else if good != Some(number) && !changes.is_empty() && changes.iter().all(only_scales) {
         format!("this rollback of stack {name} changes only numbers of replicas")
+    } else if good != Some(number) && changes.is_empty() && undoes_deploy {
+        format!("stack {name} keeps its version, because the last deploy has repeated revision {number}")
     } else {
         return all;
     };

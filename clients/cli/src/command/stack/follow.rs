@@ -366,8 +366,12 @@ async fn ask_and_wait(
     }
     let results = client::stack::results(client, &of.name).await?;
     let own = (record.deployed_at).and_then(|at| results.iter().find(|result| result.started_at >= at));
+    let advice = format!(
+        "The hooks have not completed, so the workloads are the old ones. Push another version, or try again with `{}`",
+        record.command("poll")
+    );
     if let Some(own) = own
-        && let Some(code) = super::steps::follow(client, &before, own.clone(), &wait)
+        && let Some(code) = super::steps::follow(client, &before, own.clone(), &wait, &advice)
             .await?
             .break_value()
     {

@@ -80,7 +80,7 @@ async fn last_good(client: &Client, stack: &str) -> Result<u64, Fail> {
     super::atomic::require_results(client, "--to good").await?;
     match revisions(client, stack, None).await?.good {
         0 => Err(Fail::new(format!(
-            "stack {stack} was not changed, because its history has no deploy that succeeded before the present version: choose a revision from `rswarm stack history {stack}` with --to"
+            "stack {stack} was not changed, because its history has no deploy that succeeded before the present version (revisions from before feature level 8 have no result, and do not count): choose a revision from `rswarm stack history {stack}` with --to"
         ))),
         number => Ok(number),
     }

@@ -60,7 +60,7 @@ pub(super) async fn send(
     let own = results(client, &before.name).await?.into_iter().find(is_own);
     if let Some(record) = own {
         reply.revision = record.revision;
-        match follow(client, before, record, wait).await? {
+        match follow(client, before, record, wait, outcome::HOOKS_FAILED).await? {
             ControlFlow::Break(code) => return Ok(ControlFlow::Break(code)),
             ControlFlow::Continue(shown) => reply
                 .changes
@@ -86,6 +86,7 @@ pub(super) async fn follow(
     before: &Before,
     record: DeployRecord,
     wait: &Wait,
+    advice_on_failure: &str,
 ) -> Result<ControlFlow<u8, Vec<String>>, Fail> {
     let (stack, revision, is_atomic) = (before.name.as_str(), record.revision, record.is_atomic);
     let mut shown = Vec::new();
@@ -95,6 +96,11 @@ pub(super) async fn follow(
     }
     if is_atomic && !matches!(code, Ok(INTERRUPTED)) {
         let code = atomic::follow(client, (stack, revision), wait.timeout, std::future::ready(code)).await;
+        if code.is_err() {
+            render::progress(&format!(
+                "The cluster does not need this command to end the deploy: `rswarm stack history {stack}` shows the result"
+            ));
+        }
         return code.map(ControlFlow::Break);
     }
     let has_left = matches!(code, Ok(INTERRUPTED | TIMED_OUT));
@@ -106,7 +112,7 @@ pub(super) async fn follow(
             if !end.is_open() {
                 return Ok(ControlFlow::Break(own_change::tell(stack, &end)));
             }
-            render::progress(outcome::HOOKS_FAILED);
+            render::progress(advice_on_failure);
         }
         _ => render::progress(&format!(
             "The cluster goes on, and changes the workloads if the hooks complete: `rswarm stack rollback {stack}` cancels that, or names a hook that must end first"

@@ -82,9 +82,22 @@ fn problem_wait(text: &str) -> Result<Duration, model::units::UnitError> {
 
 /// The number for "newest". The leader of an earlier release would answer the word with a success that raises nothing.
 async fn newest(client: &Client) -> Result<Level, Fail> {
-    let nodes = client.nodes(&[]).await?;
-    let known = Vec::from_iter(nodes.iter().map(|(node, _)| node.description.level));
-    Ok(client.cluster().await?.level.newest(&known))
+    /// Longest wait for a daemon that has just started to report its level.
+    const REPORT_MAX: Duration = Duration::from_secs(15);
+    let (own, began) = (client.info().await?.level_known, std::time::Instant::now());
+    loop {
+        let nodes = client.nodes(&[]).await?;
+        let known = Vec::from_iter(nodes.iter().map(|(node, _)| node.description.level));
+        if known.iter().any(|level| level.number() >= own) {
+            return Ok(client.cluster().await?.level.newest(&known));
+        }
+        if began.elapsed() >= REPORT_MAX {
+            return Err(Fail::new(format!(
+                "the feature level was not raised: this daemon knows level {own}, but has not told the cluster yet. Check its node with `rswarm node ls`, and repeat the command"
+            )));
+        }
+        tokio::time::sleep(Duration::from_millis(250)).await;
+    }
 }
 
 pub(super) fn nanos(duration: Duration) -> u64 {

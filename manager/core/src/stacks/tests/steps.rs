@@ -183,6 +183,63 @@ fn a_rollback_ends_no_running_hook() {
 }
 
 #[test]
+fn a_rollback_passes_a_failed_migration_but_no_update_of_a_workload() {
+    for (is_updated, wanted) in [(false, 1), (true, 4)] {
+        let mut sim = upgrading("broken");
+        lead(&mut sim, 30);
+        sim.admit(admit::scale_services(&sim.state, &[("shop_web".into(), 3)]));
+        if is_updated {
+            sim.changes_service("shop_db", |spec| spec.task.container.image = "fix".into());
+        }
+        upgrade(&mut sim, chart(3, "exit"));
+        lead(&mut sim, 90);
+        let target = admit::find_revision(&sim.state, sim.state.stack("shop").unwrap(), None);
+        assert_eq!(target.unwrap().number, wanted);
+        assert_eq!(sim.tries_back(None).is_err(), is_updated);
+    }
+}
+
+#[test]
+fn the_rollback_of_a_repeated_upgrade_warns() {
+    let mut sim = upgrading("exit");
+    lead(&mut sim, 90);
+    let mut again = chart(2, "exit");
+    again.release = chart(3, "exit").release;
+    upgrade(&mut sim, again);
+    lead(&mut sim, 90);
+    let text = crate::stacks::way_back::warnings(&sim.state, sim.state.stack("shop").unwrap(), 2).concat();
+    assert!(
+        text.contains("repeated revision 2: `rswarm stack rollback --to good"),
+        "{text}"
+    );
+}
+
+#[test]
+fn a_hook_that_failed_at_level_7_holds_no_old_workload_after_the_raise() {
+    let mut sim = Sim::new(2);
+    sim.write_at(model::Level::new(7));
+    sim.deploys(chart(1, "exit"), false);
+    sim.run(45);
+    let mut hooks = chart(2, "broken");
+    hooks.phase = model::spec::DeployPhase::Hooks;
+    sim.deploys(hooks, false);
+    assert!(!holds(&sim.state, &on("shop_first")));
+    let mut scratch = crate::state::Scratch::new(&sim.state);
+    for node in sim.state.nodes() {
+        let mut node = (**node).clone();
+        node.description.level = model::Level::OURS;
+        scratch.put(Object::Node(node.into()));
+    }
+    sim.admit(Ok(Admitted::new(scratch, Vec::new())));
+    let raise = admit::ClusterChanges {
+        level: Some(model::Level::OURS),
+        ..admit::ClusterChanges::default()
+    };
+    sim.admit(admit::update_cluster(&sim.state, None, &raise));
+    assert!(holds(&sim.state, &on("shop_first")) && holds(&sim.state, &on("shop_second")));
+}
+
+#[test]
 fn no_hook_waits_for_a_pod_with_an_init_container() {
     let (mut sim, mut stack) = (Sim::new(2), chart(1, "exit"));
     let mut init = Companion {
