@@ -43,6 +43,9 @@ use tonic::{Code, Status, transport::Channel};
 use tower::util::BoxCloneSyncService;
 use tower::{BoxError, ServiceExt};
 
+/// Longest wait for the answer of a node. A volume plugin may take 5 s.
+pub(crate) const ANSWER_LIMIT: std::time::Duration = std::time::Duration::from_secs(15);
+
 /// Maximum size of an answer of the daemon, in bytes. A list of 20,000 tasks has about 30 MB.
 const ANSWER_MAX: usize = 256 << 20;
 

@@ -1,5 +1,6 @@
 //! Registries, logins and platforms of images.
 
+pub(crate) mod held;
 mod renewal;
 
 use std::time::Duration;

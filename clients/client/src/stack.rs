@@ -38,7 +38,6 @@ pub use look::node_volumes::{cluster_volumes, list_volumes};
 pub use manifest_removal::{ManifestRemoval, manifest_removal};
 pub use prepare::prepare;
 pub use send::image_commands::{NewerImages, PullOptions, build, chosen_services, pull};
-pub(crate) use send::images::{build_of, older_build};
 pub use send::with_images::judge;
 
 // Before and after a deploy.

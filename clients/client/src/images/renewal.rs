@@ -7,9 +7,9 @@ use model::spec::{ImageRef, ServiceSpec};
 use proto::host::RegistryAuth;
 use tonic::{Code, Status};
 
+use super::held::{build_of, older_build};
 use super::{ask, find_in_cluster, is_open, login_stack, or_copy_of_service, question};
 use crate::calls::{CallError, Client};
-use crate::stack::{build_of, older_build};
 
 /// What [`renew`] has found, apart from the image that it has written into the spec.
 #[derive(Debug, Clone, Default)]

@@ -8,12 +8,10 @@ use proto::control::{ClusterVolume, ListClusterVolumesRequest};
 use proto::host::ListVolumesRequest;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::calls::{CallError, Client};
+use crate::calls::{ANSWER_LIMIT, CallError, Client};
 use crate::stack::decide::view::NodeVolumeList;
 use crate::stack::frontend::StackError;
 
-/// Longest wait for the answer of a node. A volume plugin may take 5 s.
-pub(crate) const ANSWER_LIMIT: Duration = Duration::from_secs(15);
 /// Longest wait for a node to report a volume to the managers.
 const REPORT_LIMIT: Duration = Duration::from_mins(1);
 /// Time between two looks at tasks or volumes that are about to come or go.

@@ -10,8 +10,7 @@ use proto::host::{InspectDockerRequest, ListContainersRequest, ListVolumesReques
 use tokio::time::timeout;
 use tonic::{Code, Status};
 
-use super::node_volumes::ANSWER_LIMIT;
-use crate::calls::{CallError, Client};
+use crate::calls::{ANSWER_LIMIT, CallError, Client};
 use crate::stack::decide::docker_data::{DockerAnswer, left_in_docker};
 use crate::stack::decide::takeover::{data_places, second_writer};
 use crate::stack::decide::view::{ComposeAnswer, ComposeObjects};

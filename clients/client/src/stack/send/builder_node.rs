@@ -1,12 +1,11 @@
 //! Chooses the node for the builds of a deploy. Only the cache of the last build makes the same image from unchanged files.
 
 use model::NodeId;
-use proto::host::{Image, ListImagesRequest, ResolveImageRequest};
-use tokio::time::timeout;
+use proto::host::Image;
 
 use crate::calls::{CallError, Client};
+use crate::images::held::{holders_of, images_of};
 use crate::stack::decide::builds::{BuildJob, named};
-use crate::stack::look::node_volumes::ANSWER_LIMIT;
 
 /// Returns the ID and host name of another manager that has made the last build of these images, and can repeat it. Absent: the called
 /// node builds, also if a node does not answer.
@@ -34,26 +33,4 @@ pub(crate) async fn last_builder<E: CallError>(
         }
     }
     None
-}
-
-/// The ID of an image in the cluster, and the IDs of the nodes that have it.
-pub(crate) async fn holders_of<E: CallError>(
-    client: &Client<E>,
-    name: &str,
-) -> Option<(String, Vec<String>)> {
-    let request = ResolveImageRequest {
-        reference: name.to_owned(),
-        cluster_only: true,
-        // Only the answer to this question has the ID and the holders.
-        volumes_for: Some(String::new()),
-        ..ResolveImageRequest::default()
-    };
-    let found = client.host().resolve_image(request).await.ok()?.into_inner();
-    Some((found.id, found.holders))
-}
-
-pub(crate) async fn images_of<E: CallError>(client: &Client<E>, node: Option<NodeId>) -> Option<Vec<Image>> {
-    let mut host = client.host_of(node);
-    let listed = timeout(ANSWER_LIMIT, host.list_images(ListImagesRequest::default())).await;
-    Some(listed.ok()?.ok()?.into_inner().images)
 }

@@ -9,8 +9,9 @@ use model::spec::{ImageRef, Mount, ServiceSpec};
 use proto::host::{ResolveImageReply, ResolveImageRequest};
 use tokio::time::timeout;
 
-use super::images::{HOLDERS_MAX, LOOKUPS_AT_ONCE};
+use super::images::LOOKUPS_AT_ONCE;
 use crate::calls::Client;
+use crate::images::held::HOLDERS_MAX;
 use crate::stack::frontend::Frontend;
 use crate::stack::look::node_volumes::ANSWER_LIMIT;
 

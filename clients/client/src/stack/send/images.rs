@@ -5,19 +5,16 @@ use std::sync::Arc;
 
 use deploy::{PullPolicy, ServiceImage};
 use futures::{StreamExt, TryStreamExt, stream};
-use model::object::NodeState;
 use model::spec::{ImageRef, Reading, ServiceSpec, StackSpec};
 
-use super::builder_node::{holders_of, images_of};
 use crate::calls::{CallError, Client};
+use crate::images::held::{build_of, older_build};
 use crate::images::{self, ResolvedImage};
 use crate::stack::decide::options::ImageOptions;
 use crate::stack::frontend::Frontend;
 
 /// Maximum number of images that are looked up at the same time. A silent registry takes 10 s for each.
 pub(crate) const LOOKUPS_AT_ONCE: usize = 8;
-/// Maximum number of other nodes that are asked about one image.
-pub(crate) const HOLDERS_MAX: usize = 3;
 
 /// The question about the image of one service. Services with the same question get the same answer.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -122,56 +119,6 @@ pub(crate) fn split_tags(new: &[ServiceSpec], stored: &[Arc<ServiceSpec>]) -> Ve
         ));
     }
     warnings
-}
-
-/// Returns the ID of an image and the time of its build, in milliseconds since 1970. Absent: no node that answers knows both.
-pub(crate) async fn build_of<E: CallError>(client: &Client<E>, image: &str) -> Option<(String, u64)> {
-    let (id, holders) = holders_of(client, image).await?;
-    let mut nodes = vec![None];
-    nodes.extend(holders.iter().take(HOLDERS_MAX).map(|id| id.parse().ok()));
-    for node in nodes {
-        let listed = images_of(client, node).await.unwrap_or_default();
-        if let Some(held) = listed.iter().find(|held| held.id == id) {
-            return (held.created_at_ms > 0).then_some((id, held.created_at_ms));
-        }
-    }
-    None
-}
-
-/// Returns why the running image stays, if a node is absent and the image that `name` means now is older. A name means its
-/// newest build on the nodes that answer, so it goes back to an older build while the node with the newest one is off.
-pub(crate) async fn older_build<E: CallError>(
-    client: &Client<E>,
-    name: &str,
-    running: &str,
-) -> Option<String> {
-    let nodes = client.nodes(&[]).await.ok()?;
-    if (nodes.iter()).all(|(node, _)| node.status.state == NodeState::Ready) {
-        return None;
-    }
-    let (id, built_ms) = build_of(client, name).await?;
-    let running_ms = match build_of(client, running).await {
-        Some((_, built_ms)) => built_ms,
-        // Only absent nodes have the running image. It was built before the first service got it.
-        None => {
-            let services = client.services(&[]).await.ok()?;
-            let users =
-                (services.iter()).filter(|(s, ..)| s.spec.task.images().any(|image| image == running));
-            let since = users.map(|(s, ..)| s.origin.as_ref().map_or(s.meta.updated_at, |o| o.at));
-            since.min()?.0
-        }
-    };
-    goes_back((id.as_str(), built_ms), (running, running_ms)).then(|| {
-        format!(
-            "the image stays, because a node is not ready and the others have only an older build of {name}. To run that build, \
-             write {name}@{id} as the image"
-        )
-    })
-}
-
-/// Whether the image with an ID is another and older one than the running image. Reproducible builds all have the same time.
-fn goes_back((id, built_ms): (&str, u64), (running, running_ms): (&str, u64)) -> bool {
-    ImageRef::parse(running).digest != Some(id) && built_ms < running_ms
 }
 
 /// Whether the registry itself has answered, and with the image that was pulled.
@@ -292,21 +239,6 @@ mod tests {
         for (old, byte, wanted) in [("worker", 2, 1), ("worker", 1, 0), ("web", 2, 0)] {
             let warnings = split_tags(&[service("web", 1)], &[Arc::new(service(old, byte))]);
             assert_eq!(warnings.len(), wanted, "{old} {byte}");
-        }
-    }
-
-    #[test]
-    fn only_another_and_older_build_is_a_step_back() {
-        let [a, b] = [1, 2].map(|byte| model::spec::ImageId([byte; 32]).to_string());
-        let running = format!("box:1@{a}");
-        for (name, id, built_ms, wanted) in [
-            ("an older build", &b, 4, true),
-            ("a newer build", &b, 6, false),
-            ("a reproducible build", &b, 5, false),
-            ("the running image", &a, 4, false),
-        ] {
-            let is_back = goes_back((id.as_str(), built_ms), (running.as_str(), 5));
-            assert_eq!(is_back, wanted, "{name}");
         }
     }
 
