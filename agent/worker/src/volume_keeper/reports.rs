@@ -190,7 +190,7 @@ impl VolumeKeeper {
     /// Measures the sizes of the reported volumes. Never returns.
     pub(super) async fn measure_folders(&self) {
         let mut changes = self.board.is_complete.subscribe();
-        let mut due: BTreeMap<(String, u64), Instant> = BTreeMap::new();
+        let mut due: BTreeMap<(String, u64), (Instant, Duration)> = BTreeMap::new();
         loop {
             let reports = self.board.reports.lock().clone();
             due.retain(|(name, epoch), _| {
@@ -205,7 +205,7 @@ impl VolumeKeeper {
             let count = u32::try_from(reports.len()).unwrap_or(u32::MAX);
             for (name, report) in reports {
                 let key = (name.clone(), report.folder_epoch);
-                if due.get(&key).is_some_and(|due| Instant::now() < *due) {
+                if due.get(&key).is_some_and(|(at, _)| Instant::now() < *at) {
                     continue;
                 }
                 let (store, volume, began) = (self.store().clone(), name.clone(), Instant::now());
@@ -215,10 +215,11 @@ impl VolumeKeeper {
                 };
                 let used = Bytes(blocking(measure).await.unwrap_or_default());
                 renew(self.board.used.lock().entry(name).or_default(), used);
-                due.insert(
-                    key,
-                    began + LOOK_EVERY.max(began.elapsed() * PAUSE.saturating_mul(count)),
-                );
+                // The faster of two measurements sets the pause. Else one stall of the machine would keep an old size for minutes.
+                let took = began.elapsed();
+                let cost = due.get(&key).map_or(Duration::ZERO, |(_, last)| took.min(*last));
+                let pause = LOOK_EVERY.max(cost * PAUSE.saturating_mul(count));
+                due.insert(key, (began + pause, took));
             }
             self.board.touch();
             sleep(LOOK_EVERY / 5).await;
