@@ -87,7 +87,10 @@ fn steps_outlast_the_client_but_not_its_token(bed: &Bed) -> Outcome {
         let wait =
             format!("until rswarm service logs shop_migrate | grep -q to-{version}; do sleep 0.2; done");
         laptop.ok(&format!("{} & {wait}; kill -9 $!", up(&first, version)), "")?;
-        bed.runs(1, "shop_migrate", 1).map(drop)
+        until("the hook runs", PATIENCE, || {
+            let tasks = bed.tasks(1, "shop_migrate")?;
+            Ok(is(tasks.iter().filter(|t| t.state == "Running").count(), 1))
+        })
     };
     laptop.ok(&up(&first, 1), "")?;
 
