@@ -369,6 +369,7 @@ const FIRST_CONTAINER: &[(&str, &str)] = &[
     ("clients/cli/src/command/compose/one_off.rs", ""),
     ("clients/client/src/images/renewal.rs", "container.image"),
     ("manager/server/src/rpc/control/image_pins.rs", "container.image"),
+    ("manager/core/src/admit/pin.rs", "container.image"),
     ("clients/client/src/spec/", ""),
     ("clients/client/src/stack/edit/setting.rs", ""),
     ("clients/console/src/deploy_page/setting.rs", ""),

@@ -11,7 +11,7 @@ use std::time::Duration;
 use model::audit::Actor;
 use model::ids::IdSource;
 use model::object::{
-    DeployRecord, DeployResult, Key, Object, ObjectKind, Secret, Service, Stack, StackPoint, StackRevision,
+    DeployRecord, DeployResult, Key, Object, ObjectKind, Secret, Service, Stack, StackRevision,
 };
 use model::spec::{StackSpec, Starts};
 use model::{Level, Timestamp};

@@ -95,7 +95,9 @@ fn before_last_change<'a>(state: &State, stack: &'a Stack) -> Option<&'a Arc<Sta
             .history
             .iter()
             .any(|r| r.number > target.number && is_down(r));
-        if !was_down || !stacks::differences(named_objects(state, stack, target.number), later).is_empty() {
+        if !was_down
+            || !stacks::differences(named_objects(state, stack, target.number), later.clone()).is_empty()
+        {
             let migrated = std::iter::once(target)
                 .chain(targets)
                 .find(|r| hook_jobs::unfinished_migration(state, stack, r.number).is_none())

@@ -10,10 +10,10 @@ use proto::host::{ResolveImageReply, ResolveImageRequest};
 use tokio::time::timeout;
 
 use super::images::LOOKUPS_AT_ONCE;
+use crate::calls::ANSWER_LIMIT;
 use crate::calls::Client;
 use crate::images::held::HOLDERS_MAX;
 use crate::stack::frontend::Frontend;
-use crate::stack::look::node_volumes::ANSWER_LIMIT;
 
 /// The question about the volumes of one image.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]

@@ -7,7 +7,7 @@ use deploy::{PullPolicy, ServiceImage};
 use futures::{StreamExt, TryStreamExt, stream};
 use model::spec::{ImageRef, Reading, ServiceSpec, StackSpec};
 
-use crate::calls::{CallError, Client};
+use crate::calls::Client;
 use crate::images::held::{build_of, older_build};
 use crate::images::{self, ResolvedImage};
 use crate::stack::decide::options::ImageOptions;

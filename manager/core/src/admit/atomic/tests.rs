@@ -97,7 +97,7 @@ fn after(script: &str) -> Sim {
             Ok(to) => admit::rollback_stack(
                 &sim.state,
                 "shop",
-                Some(StackPoint::Revision(to)),
+                Some(model::object::StackPoint::Revision(to)),
                 sim.now,
                 &mut sim.ids,
             ),
