@@ -156,6 +156,13 @@ fn way_back_of<'a>(
     };
     let number = target.number;
     let parting = StackParting::new(state, stack, number, record.revision);
+    // It may be a hotfix, or have withdrawn a secret.
+    if let Some(success) = parting.undone_success(state, stack, number, record.revision) {
+        return Err(format!(
+            "that would undo revision {success}, which has succeeded: see `rswarm stack rollback --dry-run --to {number} {}`",
+            stack.name
+        ));
+    }
     let release = releases::for_rollback(state, &stack.name, stack.release_at(number));
     let keeps_release = release.is_none() || parting.keeps_workload;
     if parting.returning.is_empty() && keeps_release && record.result != DeployResult::RolledBack {

@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use model::object::{Object, ObjectKind, Service, Stack, Task};
+use model::object::{DeployResult, Object, ObjectKind, Service, Stack, Task};
 use model::spec::{DependencyCondition, Route, ServiceMode, ServiceSpec};
 use model::task_state::{DesiredState, TaskState};
 
 use crate::stacks::way_back::{common_place, written_places};
-use crate::stacks::{differences, objects_at};
+use crate::stacks::{changes_by_revision, differences, objects_at};
 use crate::state::{Kind, State, refers_to};
 use crate::txn::Change;
 
@@ -58,7 +58,10 @@ impl StackParting {
             own.contains(&changed_name(change)) && !stack.manual_files.contains(&change.key)
         });
         let since = stack.history.iter().filter(|r| r.number > target);
-        let replaced = Vec::from_iter(since.flat_map(|r| &r.before).cloned().filter_map(Service::of));
+        let mut replaced = Vec::from_iter(since.flat_map(|r| &r.before).cloned().filter_map(Service::of));
+        for old in at(target).filter_map(Service::of) {
+            replaced.retain(|s| s.spec.name != old.spec.name || !old.spec.task.runs_like(&s.spec.task));
+        }
         let specs = Vec::from_iter(at(target).chain(at(u64::MAX)).filter_map(Service::of));
         let needs = specs.iter().flat_map(|s| &s.spec.task.depends_on);
         let awaited = needs.filter(|on| on.condition == DependencyCondition::Completed);
@@ -110,6 +113,26 @@ impl StackParting {
             returning,
             scaled,
         }
+    }
+
+    /// The last revision after `target` and before `revision` that has succeeded, and of which a change would go back.
+    pub(super) fn undone_success(
+        &self,
+        state: &State,
+        stack: &Stack,
+        target: u64,
+        revision: u64,
+    ) -> Option<u64> {
+        let mut all = stack.history.iter().zip(changes_by_revision(state, stack));
+        let found = all.rfind(|(r, changes)| {
+            (target + 1..revision).contains(&r.number)
+                && !r.is_automatic
+                && stack
+                    .result(r.number)
+                    .is_some_and(|own| own.result == DeployResult::Succeeded)
+                && changes.iter().any(|c| self.returning.contains(&changed_name(c)))
+        });
+        found.map(|(r, _)| r.number)
     }
 }
 
@@ -168,18 +191,18 @@ impl UndoneService {
         })
     }
 
-    /// Why the service stays, whatever the others do. `replaced` has the versions that services have had since the target.
+    /// Why the service stays, whatever the others do. `replaced` has the versions between the target and the present.
     fn own_reason(&self, state: &State, replaced: &[Arc<Service>]) -> Option<&'static str> {
         if self.is_job {
             return Some("it is a job");
         }
         let old = self.old.as_ref().map(|s| &*s.spec);
         let Some(new) = &self.new else {
-            // A removed service has no tasks that could prove anything.
+            // A removed service has no tasks that could prove anything. Its later version may have had another name.
             let old = old?;
-            let mut versions = replaced.iter().filter(|s| s.spec.name == self.name);
-            return versions
-                .any(|s| !old.task.runs_like(&s.spec.task) && common_place(old, &s.spec).is_some())
+            return replaced
+                .iter()
+                .any(|s| common_place(old, &s.spec).is_some())
                 .then_some("a later version may have written data before its removal");
         };
         let writes = self

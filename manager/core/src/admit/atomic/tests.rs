@@ -150,6 +150,7 @@ fn an_atomic_deploy_goes_back_but_for_data_and_guards() {
         ("a,a crash,a crash,b,atomic", RolledBack, "a,a", ""),
         ("a,a,writes slow,b,writes,brief crash,b,writes,atomic", RolledBack, "a,b", "--to 1 shop`: service shop_db"),
         ("a,a a,crash b,none crash,none,atomic", RolledBack, "b,crash", ""),
+        ("a,a crash,a none,b slow,b,atomic", Failed, "slow,b", "would undo revision 3"),
     ];
     for (script, result, images, cause) in rows {
         let state = after(script).state;
