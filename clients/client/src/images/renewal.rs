@@ -8,7 +8,7 @@ use proto::host::RegistryAuth;
 use tonic::{Code, Status};
 
 use super::held::{build_of, older_build};
-use super::{ask, find_in_cluster, is_open, login_stack, or_copy_of_service, question};
+use super::{ResolvedImage, ask, find_in_cluster, is_open, login_stack, or_copy_of_service, question};
 use crate::calls::{CallError, Client};
 
 /// What [`renew`] has found, apart from the image that it has written into the spec.
@@ -108,50 +108,70 @@ pub async fn renew<E: CallError>(
     if found.is_refused(false, shares_login) {
         return Err(Status::failed_precondition(found.login_error(&new.name)).into());
     }
-    let is_built = found.is_found && is_open(&found.image);
-    new.renews_image |= is_built;
+    new.renews_image |= is_built(&found);
     let Some(running) = running else {
         let found = or_copy_of_service(client, &name, found).await?;
         (renewal.warning, new.task.container.image) = (found.notice(), found.image);
         return Ok(renewal);
     };
-    if is_built && let Some(why) = older_build(client, &name, running).await {
+    if is_built(&found)
+        && let Some(why) = older_build(client, &name, running).await
+    {
         renewal.warning = Some(why);
         return Ok(renewal);
     }
+    (new.task.container.image, renewal) = decide(take, offers, &sent, running, copy, &found);
+    Ok(renewal)
+}
+
+/// Whether the image was built or loaded in the cluster. Only the leader pins such a name.
+fn is_built(found: &ResolvedImage) -> bool {
+    found.is_found && is_open(&found.image)
+}
+
+/// Returns the image for the spec, and the rest of the renewal. `take` and `offers` come from [`choose`], and `copy` from [`other_copy`].
+fn decide(
+    take: Take,
+    offers: bool,
+    sent: &str,
+    running: &str,
+    copy: Option<(String, bool)>,
+    found: &ResolvedImage,
+) -> (String, ImageRenewal) {
+    let name = ImageRef::shown(sent);
     let is_answered = found.is_found && found.warning.is_none();
-    // A pull of long ago must not take the service back, unless the registry has gone back too.
-    let takes_copy = take != Take::Running
-        && (copy.as_ref()).is_some_and(|(image, is_newer)| *is_newer || *image == found.image);
-    let is_other = if is_built {
+    let is_other = if is_built(found) {
         copy.is_some()
     } else {
         found.image != running
     };
-    renewal.warning = if !is_answered {
-        if takes_copy {
-            found.warning.clone()
-        } else {
-            found.notice()
-        }
-    } else if is_other && !is_open(&sent) {
+    // A pull of long ago must not take the service back, unless the registry has gone back too.
+    let taken =
+        copy.filter(|(image, is_newer)| take != Take::Running && (*is_newer || *image == found.image));
+    let warning = if !is_answered && taken.is_some() {
+        found.warning.clone()
+    } else if !is_answered {
+        found.notice()
+    } else if is_other && !is_open(sent) {
         Some(format!(
             "the forced update takes the newest image {name} in place of {sent}"
         ))
     } else {
-        (is_other && !wants_newest && !takes_copy).then(|| not_taken(&name))
+        (is_other && take != Take::Newest && !offers && taken.is_none()).then(|| not_taken(name))
+    };
+    let mut renewal = ImageRenewal {
+        warning,
+        ..ImageRenewal::default()
     };
     if is_answered && take == Take::Newest {
-        new.task.container.image = found.image;
-        return Ok(renewal);
-    }
-    if takes_copy && let Some((image, _)) = copy {
-        (new.task.container.image, renewal.takes_copy) = (image, true);
+        return (found.image.clone(), renewal);
     }
     if is_answered && offers {
-        renewal.for_new_tasks = found.image;
+        renewal.for_new_tasks.clone_from(&found.image);
     }
-    Ok(renewal)
+    renewal.takes_copy = taken.is_some();
+    let image = taken.map_or_else(|| running.to_owned(), |(image, _)| image);
+    (image, renewal)
 }
 
 /// The image that a user has put on a node under this name, unless it is the running one, and whether it was built later.
@@ -213,6 +233,51 @@ mod tests {
                 _ => {}
             }
             assert_eq!(choose(&old, &new, echoes_image), wanted, "{row:?}");
+        }
+    }
+
+    #[test]
+    fn the_answers_give_the_image_the_offer_and_the_warning() {
+        use Take::{Newest, OfNodes, Running};
+        const TAG: &str = "app:1";
+        const OLD: &str = "app:1@sha256:09";
+        const RUNS: &str = "app:1@sha256:0a";
+        const NEW: &str = "app:1@sha256:0b";
+        // The answer `TAG` is a build, and `None` is a silent registry.
+        for row @ (take, offers, sent, copy, answer, wanted, warning) in [
+            (Newest, false, TAG, None, Some(NEW), (NEW, ""), ""),
+            (Newest, false, TAG, None, None, (RUNS, ""), "not be the newest"),
+            (Newest, false, TAG, Some(NEW), None, (NEW, ""), "silent"),
+            (OfNodes, false, TAG, Some(NEW), Some(RUNS), (NEW, ""), ""),
+            (OfNodes, false, TAG, Some(TAG), Some(TAG), (TAG, ""), ""),
+            (OfNodes, false, TAG, Some(OLD), Some(OLD), (OLD, ""), ""),
+            (OfNodes, false, TAG, Some(OLD), Some(RUNS), (RUNS, ""), ""),
+            (OfNodes, false, TAG, Some(OLD), Some(NEW), (RUNS, ""), "keeps"),
+            (OfNodes, true, TAG, None, Some(NEW), (RUNS, NEW), ""),
+            (OfNodes, true, TAG, None, None, (RUNS, ""), "silent"),
+            (Running, true, RUNS, Some(TAG), Some(TAG), (RUNS, TAG), "forced"),
+            (Running, true, RUNS, None, Some(TAG), (RUNS, TAG), ""),
+        ] {
+            let mut found = ResolvedImage {
+                image: answer.unwrap_or(RUNS).to_owned(),
+                is_found: true,
+                ..ResolvedImage::default()
+            };
+            if answer.is_none() {
+                found.warning = Some("silent".to_owned());
+                found.failure = proto::host::RegistryFailure::Silent;
+            }
+            let of_nodes = copy.map(|image: &str| (image.to_owned(), image == NEW));
+            let (image, renewal) = decide(take, offers, sent, RUNS, of_nodes, &found);
+            assert_eq!(
+                (image.as_str(), renewal.for_new_tasks.as_str()),
+                wanted,
+                "{row:?}"
+            );
+            assert_eq!(renewal.takes_copy, copy == Some(wanted.0), "{row:?}");
+            let said = renewal.warning.unwrap_or_default();
+            assert_eq!(said.is_empty(), warning.is_empty(), "{row:?}: {said}");
+            assert!(said.contains(warning), "{row:?}: {said}");
         }
     }
 
