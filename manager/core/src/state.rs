@@ -11,6 +11,7 @@ pub(crate) mod login_moves;
 pub(crate) mod members;
 pub(crate) mod moved_routes;
 mod node_loads;
+mod occasion;
 mod released_addresses;
 mod scratch;
 pub(crate) mod stack_history;

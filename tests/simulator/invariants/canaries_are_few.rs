@@ -42,7 +42,13 @@ pub(super) fn check(seen: &Seen<'_>) -> Result<(), String> {
         // A rollout that a missing task has paused goes on by itself.
         let next = seen.after.service(service.id).and_then(|s| s.update.as_ref());
         let goes_on = update.is_held && next.is_some_and(|u| u.state.is_active());
-        if stands && !goes_on && spreads && is_same_rollout(seen, service) {
+        // Nor does it get a version that runs nowhere, on data that the new one may have upgraded.
+        let mut tasks = seen.after.tasks_of_service(service.id);
+        let has_no_other = is_new
+            && update.state == UpdateState::Paused
+            && task.spec.mounts().any(|mount| mount.is_shared_and_writable())
+            && !tasks.any(|t| t.is_live() && !service.is_current(t) && seen.before.task(t.id).is_some());
+        if stands && !goes_on && !has_no_other && spreads && is_same_rollout(seen, service) {
             return Err(format!(
                 "task {} got the new spec, although the rollout is paused or waits for its promotion",
                 task.name()

@@ -72,6 +72,23 @@ impl<'a> NextSpec<'a> {
             self.open = self.open.saturating_sub(1);
             return present(scratch);
         };
-        (!is_added(service, slot)).then(|| (scratch.parts_of(previous).0, service.previous_number()))
+        if is_added(service, slot) {
+            return None;
+        }
+        if has_left_its_data(scratch, service) {
+            return present(scratch);
+        }
+        Some((scratch.parts_of(previous).0, service.previous_number()))
     }
+}
+
+/// Whether the earlier spec of a paused writer serves no more. The new one may have upgraded its data.
+fn has_left_its_data(state: &State, service: &Service) -> bool {
+    (service.update.as_ref()).is_some_and(|u| u.state == UpdateState::Paused)
+        && service
+            .spec
+            .task
+            .mounts()
+            .any(|mount| mount.is_shared_and_writable())
+        && !(state.tasks_of_service(service.id)).any(|t| t.is_live() && !service.is_current(t))
 }

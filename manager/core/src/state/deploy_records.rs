@@ -10,7 +10,7 @@ use model::standing::ServiceView;
 use model::{Level, ServiceId, Timestamp};
 
 use super::State;
-use super::stack_history::Occasion;
+use super::occasion::Occasion;
 use crate::txn::Change;
 
 impl State {
@@ -47,9 +47,9 @@ pub(crate) fn has_succeeded(state: &State, stack: &Stack, record: &DeployRecord,
         && services.all(|service| {
             let is_off = service.is_stopped || service.spec.mode.replicas() == Some(0);
             let at = state.view_since(service, record.started_at).succeeds_at();
-            at.is_some_and(|at| at <= now)
-                && !still_migrates(state, service)
-                && !(is_off && record.blamed == Some(service.id))
+            let may_have_failed =
+                (record.blamed).map_or(record.result == DeployResult::Failed, |id| id == service.id);
+            at.is_some_and(|at| at <= now) && !still_migrates(state, service) && !(is_off && may_have_failed)
         })
 }
 

@@ -12,7 +12,8 @@ use model::{Level, ServiceId, TaskId};
 use super::State;
 use super::apply::naming_oldest_revision;
 use super::budget::Budget;
-use super::stack_history::{self, Occasion};
+use super::occasion::Occasion;
+use super::stack_history;
 use super::{login_moves, moved_routes};
 use crate::txn::{Action, Change, Txn};
 

@@ -13,41 +13,15 @@ use model::object::{
     Key, Kind, Meta, Object, RevisionOrigin, STACK_HISTORY_BYTES, STACK_REVISIONS_MAX, Service, SourceRole,
     Stack, StackRevision,
 };
-use model::spec::{RUNS_LABEL, Reading, Release, ServiceMode, ServiceSpec, StackSource};
+use model::spec::{RUNS_LABEL, Release, ServiceMode, ServiceSpec, StackSource};
 use model::{StackId, Timestamp};
 
+use super::occasion::Occasion;
 use super::{State, deploy_records, name_key, stored_steps};
 use crate::txn::Change;
 
 /// Upper bound of the size of a key, and of the fields of an object beside its spec, in bytes.
 const OBJECT_BYTES: u64 = 256;
-
-/// What a decision says about its changes of stacks.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct Occasion {
-    /// The command, such as `deploy`; absent: it follows from the changed objects.
-    pub(crate) cause: Option<String>,
-    /// A stack and its reading from now on.
-    pub(crate) reading: Option<(String, Reading)>,
-    /// The source of that stack from now on; absent: it stays.
-    pub(crate) source: Option<Arc<StackSource>>,
-    /// The release of that stack from now on; absent: it stays.
-    pub(crate) release: Option<Arc<Release>>,
-    /// Whether the objects differ from those that this source gave.
-    pub(crate) bypasses_source: bool,
-    /// Whether the origin of this source is recorded even if nothing else changes.
-    pub(crate) changes_origin: bool,
-    /// Whether the changes belong to the last revision, if that is an unfinished upgrade.
-    pub(crate) continues_revision: bool,
-    /// Whether the changes are a stored step of the last revision.
-    pub(crate) is_later_step: bool,
-    /// The revision to which the whole stack returns.
-    pub(crate) back_to: Option<u64>,
-    /// The objects that a deploy names, also the unchanged ones.
-    pub(crate) sent: Vec<Key>,
-    /// Whether no user asked for the changes.
-    pub(crate) is_automatic: bool,
-}
 
 /// The id of the record of a stack. Two transactions that create the record thus write the same object.
 pub(super) fn id_of(name: &str) -> StackId {

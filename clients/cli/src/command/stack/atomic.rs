@@ -120,6 +120,8 @@ async fn way_back(
         ));
         return Ok(code);
     }
-    render::progress(&format!("The rollback of stack {stack} has succeeded"));
+    render::progress(&format!(
+        "The rollback of stack {stack} has ended. Any service that was left as deployed may still be down: see `rswarm stack services {stack}`"
+    ));
     Ok(ROLLED_BACK)
 }

@@ -305,3 +305,37 @@ fn a_doubtful_rollback_warns() {
         );
     }
 }
+
+#[test]
+fn scaling_a_failed_database_to_zero_neither_heals_its_deploy_nor_brings_its_old_image_back() {
+    let mut sim = after("a,a,writes a,crash,writes,atomic");
+    for replicas in [0, 1] {
+        sim.admit(admit::scale_services(&sim.state, &[("shop_db".into(), replicas)]));
+        sim.run(30);
+        sim.commit(deploys::plan(&sim.state, sim.now).txn);
+        assert_ne!(
+            sim.state.stack("shop").unwrap().result(2).unwrap().result,
+            Succeeded
+        );
+    }
+    let tasks = sim
+        .state
+        .tasks()
+        .filter(|t| t.service_name == "shop_db" && t.desired != model::task_state::DesiredState::Remove);
+    let images = BTreeSet::from_iter(tasks.map(|t| t.spec.container.image.as_str()));
+    assert_eq!(images, BTreeSet::from(["crash"]));
+}
+
+#[test]
+fn a_stop_does_not_heal_an_atomic_deploy_that_has_stayed() {
+    let mut sim = after("a,a,writes a,crash,writes,atomic");
+    sim.admit(admit::switch_services(
+        &sim.state,
+        &["shop_db".into()],
+        admit::Switch::Stop,
+        sim.now,
+    ));
+    sim.run(30);
+    sim.commit(deploys::plan(&sim.state, sim.now).txn);
+    assert_eq!(sim.state.stack("shop").unwrap().result(2).unwrap().result, Failed);
+}
