@@ -185,7 +185,15 @@ fn a_rollback_ends_no_running_hook() {
 #[test]
 fn a_rollback_passes_a_failed_migration_but_no_update_of_a_workload() {
     for (is_updated, wanted) in [(false, 1), (true, 4)] {
-        let mut sim = upgrading("broken");
+        let mut sim = Sim::new(2);
+        sim.deploys(chart(1, "exit"), false);
+        lead(&mut sim, 45);
+        // A job that runs only after a change is no migration.
+        let mut broken = chart(2, "broken");
+        for spec in &mut broken.services {
+            spec.labels.remove(model::spec::RUNS_LABEL);
+        }
+        upgrade(&mut sim, broken);
         lead(&mut sim, 30);
         sim.admit(admit::scale_services(&sim.state, &[("shop_web".into(), 3)]));
         if is_updated {
