@@ -46,8 +46,8 @@ enum WaysCommand {
         /// Run so many managers
         #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=3))]
         hosts: u8,
-        /// Run so many lives side by side
-        #[arg(long, default_value_t = 10)]
+        /// Run so many lives side by side; a node runs at most 8 builds
+        #[arg(long, default_value_t = 8)]
         jobs: usize,
         /// Wait so many seconds for each effect, exit code and result
         #[arg(long, default_value_t = 45)]

@@ -151,7 +151,8 @@ impl Player<'_> {
         if then == Way::Follow && self.allows("no-retry") {
             let mut commit = self.send(then, shop, false)?;
             self.exits(&mut commit, &[1])?;
-            self.rest(&[])?;
+            // A new source is a revision, which takes over the failed job.
+            self.rest(if by == then { &[] } else { &["failed"] })?;
             then = Way::Command;
         }
         let mut again = self.send(then, shop, false)?;
