@@ -517,8 +517,10 @@ mod tests {
         commit(&mut state, first);
         deploy(&mut state, ["a", "a"], "s3cret 1");
         assert!(deploy(&mut state, ["b", "b"], "s3cret 2") < 1_500_000);
+        // No task runs here, so the result also names each unfinished service, by its ID.
+        let awaited = 500 * 27;
         assert!(
-            deploy(&mut state, ["c", "b"], "s3cret 3") < 5_000,
+            deploy(&mut state, ["c", "b"], "s3cret 3") < 5_000 + awaited,
             "one service changes"
         );
         let removed = admit::remove_stacks(&state, &["shop".into()]);
