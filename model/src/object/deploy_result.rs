@@ -61,7 +61,7 @@ pub struct DeployRecord {
     pub blamed: Option<ServiceId>,
     /// The user with whose present rights the leader goes on; absent: it has nothing to do for this deploy.
     pub author: Option<Actor>,
-    /// The target, if the revision is a user's rollback of the stack.
+    /// The target, if the revision is a user's rollback of the stack, or an atomic deploy that went back.
     pub back_to: Option<u64>,
     /// Whether, at its success, another service had not recovered from an earlier change.
     pub leaves_faults: bool,

@@ -53,7 +53,7 @@ pub struct ServiceSpec {
     pub slots: super::SlotRules,
     /// Whether a user under the policy of the stack has written the spec. Only the leader sets this. A change restarts no task.
     pub is_confined: bool,
-    /// Whether a forced update resolves the name of the image again: it came from a client of Docker without a digest, or with the pull
+    /// Whether a forced update resolves the name of the image again: a client of Docker has named a local build, or the file has the pull
     /// policy `always`. It is set only together with a new image.
     pub renews_image: bool,
 }
