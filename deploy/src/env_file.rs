@@ -51,7 +51,7 @@ pub(crate) fn add_variables(
 ) {
     let file = report.file(&source.name);
     let mut reader = EnvReader {
-        rest: source.text.strip_prefix('\u{feff}').unwrap_or(&source.text),
+        rest: model::bom::strip(source.text.as_str()),
         at: Position {
             file,
             line: 1,

@@ -95,10 +95,22 @@ impl From<EncodingError> for ReadError {
 
 /// Reads and decodes a text file. Its name is its path.
 pub(crate) fn read_source(files: &dyn Files, path: &str) -> Result<Source, ReadError> {
-    let text = decode(files.read(path, FILE_MAX)?)?;
+    Ok(noted(files, path, decode(files.read(path, FILE_MAX)?)?))
+}
+
+/// Reads an env file.
+pub(crate) fn read_env_source(files: &dyn Files, path: &str) -> Result<Source, ReadError> {
+    Ok(noted(
+        files,
+        path,
+        crate::text::decode_env(files.read(path, FILE_MAX)?)?,
+    ))
+}
+
+fn noted(files: &dyn Files, path: &str, text: String) -> Source {
     files.note_source(path, &text);
-    Ok(Source {
+    Source {
         name: path.to_owned(),
         text,
-    })
+    }
 }

@@ -122,7 +122,7 @@ pub fn parse_ports(text: &str) -> Result<Vec<PortSpec>, InvalidValue> {
     };
     if targets.len().max(publisheds.len()) > RANGE_MAX {
         return Err(InvalidValue(format!(
-            "{text}: a range has at most {RANGE_MAX} ports"
+            "{text}: a range has at most {RANGE_MAX} ports, and so has a service: for more, use the network of the host (`network_mode: host`, or --network host)"
         )));
     }
     if let [target] = targets[..] {

@@ -34,7 +34,7 @@ mod variables;
 mod volumes;
 mod workloads;
 
-pub use documents::is_manifests;
+pub use documents::{RENDERED_MARK, is_manifests};
 pub use kinds::served_kinds;
 pub use other_namespaces::{OutsideName, unresolved};
 pub use stored::{StoredObject, json_for_yaml, objects_of};

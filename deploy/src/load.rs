@@ -17,7 +17,7 @@ use model::spec::Reading;
 
 use crate::compose::{ComposeFile, DataSource};
 use crate::convert::{Converted, OtherWriters, ServiceOutline, StackEnvironment, convert, validate};
-use crate::files::{Files, ReadError, Source, read_source};
+use crate::files::{Files, ReadError, Source, read_env_source, read_source};
 use crate::interpolate::{Vars, interpolate};
 use crate::kubernetes::ManifestFile;
 use crate::merge::{clear, merge};
@@ -209,13 +209,24 @@ impl<'a> ProjectLoader<'a> {
 
     /// Reads a file that another one names.
     fn read(&mut self, path: &str) -> Result<Source, ReadError> {
-        self.reads += 1;
+        self.count_reads(1)?;
+        read_source(self.project.files, path)
+    }
+
+    /// Reads an env file of an included project. Its `.env` has been counted with its compose file.
+    fn read_env(&mut self, path: &str, is_default: bool) -> Result<Source, ReadError> {
+        self.count_reads(usize::from(!is_default))?;
+        read_env_source(self.project.files, path)
+    }
+
+    fn count_reads(&mut self, files: usize) -> Result<(), ReadError> {
+        self.reads += files;
         if self.reads > READS_MAX {
             return Err(ReadError::Other(format!(
                 "extends and include read more than {READS_MAX} files, which is the maximum"
             )));
         }
-        read_source(self.project.files, path)
+        Ok(())
     }
 
     /// Counts values and bytes against the limits of the project. False: a limit is exceeded, and the work must end.

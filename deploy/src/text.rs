@@ -21,9 +21,8 @@ pub fn decode(mut bytes: Vec<u8>) -> Result<String, EncodingError> {
         [1..=255, 0, ..] => (u16::from_le_bytes, 0),
         [0, 1..=255, ..] => (u16::from_be_bytes, 0),
         _ => {
-            if bytes.starts_with("\u{feff}".as_bytes()) {
-                bytes.drain(..3);
-            }
+            let marks = bytes.len() - model::bom::strip(bytes.as_slice()).len();
+            bytes.drain(..marks);
             return String::from_utf8(bytes).map_err(|_| EncodingError);
         }
     };
@@ -35,9 +34,40 @@ pub fn decode(mut bytes: Vec<u8>) -> Result<String, EncodingError> {
     String::from_utf16(&words).map_err(|_| EncodingError)
 }
 
+/// The text of an env file. As in Compose, its comments may be in another encoding, such as Windows-1252.
+///
+/// # Errors
+/// As for [`decode`]. The encoding of a value is not guessed, because it may be a password.
+pub fn decode_env(bytes: Vec<u8>) -> Result<String, EncodingError> {
+    if bytes.contains(&0) {
+        return decode(bytes);
+    }
+    let mut text = String::new();
+    for line in model::bom::strip(bytes.as_slice()).split_inclusive(|byte| *byte == b'\n') {
+        let readable = line.utf8_chunks().next().map_or("", |chunk| chunk.valid());
+        if readable.len() < line.len() && !ends_in_comment(readable) {
+            return Err(EncodingError);
+        }
+        text.push_str(readable);
+        text.extend(line[readable.len()..].iter().copied().map(char::from));
+    }
+    Ok(text)
+}
+
+fn ends_in_comment(line: &str) -> bool {
+    let is_whole_value = |before: &str| {
+        let is_paired = |quote: char| before.matches(quote).count().is_multiple_of(2);
+        is_paired('"') && is_paired('\'')
+    };
+    line.trim_start().starts_with('#')
+        || line
+            .split_once(" #")
+            .is_some_and(|(before, _)| is_whole_value(before))
+}
+
 #[cfg(test)]
 mod tests {
-    use super::decode;
+    use super::{decode, decode_env};
 
     #[test]
     fn a_text_is_equal_in_all_supported_encodings() {
@@ -66,6 +96,15 @@ mod tests {
             b"\0\0\0a",
         ] {
             assert!(decode(wrong.to_vec()).is_err(), "{wrong:?}");
+        }
+    }
+
+    #[test]
+    fn only_the_comments_of_an_env_file_may_be_in_windows_1252() {
+        let text = decode_env(b"# Gr\xf6\xdfe\r\nA='\xc3\xb6' # f\xfcr\n".to_vec());
+        assert_eq!(text.as_deref(), Ok("# Größe\r\nA='ö' # für\n"));
+        for wrong in [&b"A=\xf6"[..], b"A=a#\xf6", b"A='a #\xf6'"] {
+            assert!(decode_env(wrong.to_vec()).is_err(), "{wrong:?}");
         }
     }
 }

@@ -177,6 +177,8 @@ impl Level {
     pub const HOST_ROUTES: Self = Self(8);
     /// Lowest level at which a policy opens a metadata service. An older agent would keep it closed.
     pub const METADATA_GRANTS: Self = Self(8);
+    /// A service may have more than 32 dependencies, and a container more than 15 MiB of secrets and configs.
+    pub const LARGE_SERVICES: Self = Self(8);
     /// The highest level that this build knows. The lower ones are released, and therefore closed.
     pub const OURS: Self = Self(8);
 

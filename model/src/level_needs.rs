@@ -137,6 +137,12 @@ pub fn of_file<const IS_SECRET: bool>(spec: &FileSpec<IS_SECRET>) -> Vec<LevelNe
 pub fn of_service(spec: &ServiceSpec) -> Vec<LevelNeed> {
     let mut needs = LevelNeeds::default();
     needs.add_if(
+        spec.task.depends_on.len() > 32,
+        Level::LARGE_SERVICES,
+        "a list of more than 32 dependencies",
+        "refuse each change of the service",
+    );
+    needs.add_if(
         spec.labels.contains_key(crate::spec::RUNS_LABEL),
         Level::COMPANIONS,
         "a job that runs once",

@@ -51,6 +51,7 @@ pub mod merge;
 // For programs that were written for earlier releases.
 mod deprecated_items;
 
+pub use bom;
 pub use causes::InvalidValue;
 pub use ids::*;
 pub use level::Level;

@@ -60,10 +60,7 @@ fn read_json<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, DockerFileEr
 /// Reads a `daemon.json`. Docker accepts an empty file, and a byte order mark.
 fn read_settings(settings: &Path) -> Result<serde_json::Value, DockerFileError> {
     let bytes = read(settings)?.unwrap_or_default();
-    let text = bytes
-        .strip_prefix("\u{feff}".as_bytes())
-        .unwrap_or(&bytes)
-        .trim_ascii();
+    let text = model::bom::strip(bytes.as_slice()).trim_ascii();
     if text.is_empty() {
         return Ok(serde_json::Value::Null);
     }

@@ -80,7 +80,7 @@ impl Contexts {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(Self::default()),
             Err(error) => return Err(Fail::new(format!("cannot read {}: {error}", path.display()))),
         };
-        serde_json::from_slice(&text).map_err(|e| {
+        serde_json::from_slice(model::bom::strip(text.as_slice())).map_err(|e| {
             Fail::new(format!(
                 "{} contains no contexts: {e}: correct or remove it",
                 path.display()

@@ -47,7 +47,7 @@ impl DockerConfig {
             |problem: String| Fail::new(format!("read the logins in {}: {problem}", path.display()));
         let content = match crate::settings_file::read(&path) {
             Ok(text) => {
-                let text = text.strip_prefix(b"\xef\xbb\xbf").unwrap_or(&text);
+                let text = model::bom::strip(text.as_slice());
                 if text.trim_ascii().is_empty() {
                     Map::new()
                 } else {

@@ -34,11 +34,12 @@ pub fn key(registry: &str) -> &str {
 pub async fn login(helper: &str, registry: &str) -> Result<Option<RegistryAuth>, HelperError> {
     let answer = call(helper, "get", key(registry).as_bytes()).await?;
     let Some(answer) = answer else { return Ok(None) };
-    let value: Value = serde_json::from_slice(&answer).map_err(|e| HelperError {
-        helper: helper.into(),
-        action: "get",
-        problem: format!("its answer is no login: {e}"),
-    })?;
+    let value: Value =
+        serde_json::from_slice(model::bom::strip(answer.as_slice())).map_err(|e| HelperError {
+            helper: helper.into(),
+            action: "get",
+            problem: format!("its answer is no login: {e}"),
+        })?;
     let field = |name: &str| {
         value
             .get(name)

@@ -31,6 +31,7 @@ pub use load::project::{
     FoundProject, GatheredProject, LoadedProject, ProjectOptions, STANDARD_INPUT, UnreadProject,
     shell_removes_orphans,
 };
+pub use load::release::chart_values;
 pub use load::selection::{ServiceSelection, Start};
 pub use look::facts::last_source;
 pub use look::folder_facts::real_paths_of_rollback;

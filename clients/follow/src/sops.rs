@@ -33,7 +33,7 @@ pub(crate) struct SopsFile<'a> {
 impl<'a> SopsFile<'a> {
     /// Recognises a file by its content, because names such as `.env.production` do not tell the format.
     pub(crate) fn recognise(bytes: &'a [u8]) -> Option<Self> {
-        let text = str::from_utf8(bytes)
+        let text = str::from_utf8(model::bom::strip(bytes))
             .ok()
             .filter(|text| text.contains(SOPS_MARK))?;
         let has_line = |start: &str| text.lines().any(|line| line.starts_with(start));

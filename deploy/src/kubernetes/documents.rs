@@ -5,6 +5,8 @@ use crate::node::{Position, YamlNode, YamlValue};
 use crate::problem::Report;
 use crate::yaml::{MANIFESTS_MAX, NODES_MAX, TEXT_MAX, YamlFailure, try_parse};
 
+/// Helm begins a line of its output with this comment. A `{{` in such a text is meant for another program.
+pub const RENDERED_MARK: &str = "# Source: ";
 const UNRENDERED: &str =
     "this is a template that was not rendered: give the folder of its chart to `rswarm up -f`";
 /// Most templates and syntax errors that are named in one file. The file is parsed again after each.
@@ -102,10 +104,11 @@ pub(super) fn read(sources: &[Source], report: &mut Report) -> Vec<YamlNode> {
     let (mut all, mut nodes, mut bytes) = (Vec::new(), 0, 0);
     for source in sources {
         let file = report.file(&source.name);
+        let is_rendered = source.text.lines().any(|line| line.starts_with(RENDERED_MARK));
         for tree in readable_documents(file, &source.text, report) {
             let size = tree.size();
             (nodes, bytes) = (nodes + size.0, bytes + size.1);
-            match quoted_action(&tree) {
+            match quoted_action(&tree).filter(|_| !is_rendered) {
                 Some(at) => {
                     report.lacks_documents = true;
                     report.problem(at, "", UNRENDERED);

@@ -191,7 +191,7 @@ impl StoredObject {
     pub(super) fn source(&self) -> Source {
         Source {
             name: self.place(),
-            text: self.text.clone(),
+            text: format!("{}\n{}\n", self.text, documents::RENDERED_MARK),
         }
     }
 

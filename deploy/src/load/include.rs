@@ -142,7 +142,7 @@ impl ProjectLoader<'_> {
         let mut all = BTreeMap::new();
         // Compose documents this name for "no file".
         for (at, file) in files.into_iter().filter(|(_, file)| file != "/dev/null") {
-            match self.read(&file) {
+            match self.read_env(&file, is_default) {
                 Ok(source) => add_variables(&source, outer.vars, &mut all, &mut self.report),
                 Err(ReadError::Missing | ReadError::IsFolder) if is_default => {}
                 Err(e) => self.report.problem(at, path, format!("read {file}: {e}")),

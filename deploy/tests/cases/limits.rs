@@ -71,11 +71,13 @@ fn a_project_beyond_a_limit_is_told_the_limit() {
         )
     };
     let copies: String = (0..80).map(|n| format!("s{n}: {{extends: a}},")).collect();
-    let rows: [(&dyn Fn(usize) -> String, &str); 7] = [
+    let rows: [(&dyn Fn(usize) -> String, &str); 9] = [
         (&|n| extends(32, n), ""),
         (&|n| extends(33, n), "more than 32 services"),
         (&|n| include(16, n, 1), ""),
         (&|n| include(17, n, 1), "more than 16 levels"),
+        (&|n| include(1, n, 1_000), ""),
+        (&|n| include(1, n, 1_001), "more than 1000 files"),
         (&|n| include(15, n, 8), "more than 1000 files"),
         (
             &|_| format!("services: {{a: {{image: $LARGE}}, {copies}}}"),
@@ -148,4 +150,11 @@ fn paths_become_absolute() {
     ] {
         assert!(yaml.contains(part), "{part} in {yaml}");
     }
+}
+
+#[test]
+fn too_many_ports_lead_to_the_network_of_the_host() {
+    assert!(deploy::grammar::parse_ports("10000-14095:10000-14095/udp").is_ok());
+    let said = deploy::grammar::parse_ports("10000-14096:10000-14096/udp").unwrap_err();
+    assert!(said.to_string().contains("network_mode: host"), "{said}");
 }

@@ -25,7 +25,8 @@ impl fmt::Debug for PemCertificate {
 /// Separates the certificates in a PEM text from its key, which must not appear where a chain is shown.
 pub fn split_pem(text: &str) -> PemCertificate {
     let (mut parts, mut is_certificate) = (PemCertificate::default(), false);
-    for line in text.split_inclusive('\n') {
+    // `cat` leaves the byte order mark of each file.
+    for line in text.split_inclusive('\n').map(bom::strip) {
         if let Some((_, label)) = line.split_once("-----BEGIN ") {
             is_certificate = label.starts_with("CERTIFICATE");
         }
@@ -37,4 +38,16 @@ pub fn split_pem(text: &str) -> PemCertificate {
         part.push_str(line);
     }
     parts
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn joined_files_lose_their_byte_order_marks() {
+        let [chain, key] = ["CERTIFICATE", "PRIVATE KEY"].map(|kind| format!("-----BEGIN {kind}-----\r\n"));
+        let parts = split_pem(&format!("\u{feff}{chain}\u{feff}{key}"));
+        assert_eq!([parts.chain, parts.key], [chain, key]);
+    }
 }

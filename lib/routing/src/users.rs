@@ -44,7 +44,7 @@ pub fn check_users(htpasswd: &str) -> Result<(), UsersError> {
 /// Returns the hash of each user. Empty lines and comments are skipped.
 pub fn parse_users(htpasswd: &str) -> Result<BTreeMap<String, PasswordHash>, UsersError> {
     let mut users = BTreeMap::new();
-    for (number, line) in (1..).zip(htpasswd.lines().map(str::trim)) {
+    for (number, line) in (1..).zip(htpasswd.lines().map(bom::strip).map(str::trim)) {
         if !line.is_empty() && !line.starts_with('#') {
             let parts = line.split_once(':').filter(|(name, _)| !name.is_empty());
             let (name, hash) = parts.ok_or(UsersError::Malformed(number))?;
@@ -103,5 +103,11 @@ mod tests {
         ] {
             assert_eq!(parse_users(&text).map(|users| users.len()), wanted, "{text}");
         }
+    }
+
+    #[test]
+    fn a_byte_order_mark_is_no_part_of_a_name() {
+        let text = format!("\u{feff}ann:{{SHA}}{}=\r\n", "a".repeat(27));
+        assert!(parse_users(&text).unwrap().contains_key("ann"));
     }
 }

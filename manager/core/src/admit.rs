@@ -21,6 +21,7 @@ mod job;
 mod join;
 mod joined_services;
 pub mod level;
+mod limits;
 mod manual_files;
 mod moved_names;
 mod network;

@@ -155,12 +155,14 @@ impl ChainReport {
 
 /// The certificates of a text that has the key of the first one. The result is not empty.
 fn read(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
-    let chain = CertificateDer::pem_slice_iter(pem).collect::<Result<Vec<_>, _>>();
+    let pem = routing::split_pem(&String::from_utf8_lossy(pem));
+    let chain = CertificateDer::pem_slice_iter(pem.chain.as_bytes()).collect::<Result<Vec<_>, _>>();
     let chain = chain
         .ok()
         .filter(|chain| !chain.is_empty())
         .ok_or("it has no readable certificate")?;
-    let key = PrivateKeyDer::from_pem_slice(pem).map_err(|_| "it has no readable private key")?;
+    let key =
+        PrivateKeyDer::from_pem_slice(pem.key.as_bytes()).map_err(|_| "it has no readable private key")?;
     match CertifiedKey::from_der(chain, key, &proto::identity::provider()) {
         Ok(certified) => Ok(certified.cert),
         Err(rustls::Error::InconsistentKeys(_)) => {

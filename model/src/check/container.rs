@@ -49,6 +49,12 @@ pub(super) fn check(c: &ContainerSpec, out: &mut Problems<'_>) {
             "the container has more than {LIST_MAX} arguments, environment variables, mounts, secrets, configs or hosts, which is the maximum"
         ));
     }
+    let secret_files = c.secrets.iter().filter(|secret| secret.variable.is_empty());
+    if c.mounts.len() + c.configs.len() + secret_files.count() > LIST_MAX {
+        out.add(SpecPart::Mounts, format!(
+            "the container has more than {LIST_MAX} mounts, secrets and configs together: put the files into the image or a volume"
+        ));
+    }
     words(c, out);
     if !c.dir.is_empty() && !c.dir.starts_with('/') {
         out.add(

@@ -385,7 +385,7 @@ fn ports(spec: &ServiceSpec, out: &mut Problems<'_>) {
     if ports.len() > PORTS_MAX {
         return out.add(
             SpecPart::Ports,
-            format!("the service publishes more than {PORTS_MAX} ports, which is the maximum"),
+            format!("the service publishes more than {PORTS_MAX} ports, which is the maximum: for more, use the network of the host (`network_mode: host`, or --network host)"),
         );
     }
     for (i, port) in ports.iter().enumerate() {

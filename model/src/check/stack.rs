@@ -7,6 +7,9 @@ use super::{KnownNetwork, Problems, RouteClaims, SpecPart, SpecProblem};
 use crate::Level;
 use crate::spec::{HOST_NETWORK, NetworkSpec, PortSpec, ServiceSpec, StackSpec};
 
+/// Maximum size of the secrets and configs of one deploy, in bytes. An entry of the Raft log holds no more.
+const DATA_MAX: usize = 31 << 20;
+
 /// The object of a stack that has a problem, with its name in the cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum StackObject<'a> {
@@ -20,7 +23,7 @@ pub enum StackObject<'a> {
     Config(&'a str),
 }
 
-/// The problems for which every cluster refuses a stack. The name of the stack, and the sizes of its services and of one deploy,
+/// The problems for which every cluster refuses a stack. The name of the stack, and the number and sizes of its services,
 /// are not checked.
 pub fn stack(stack: &StackSpec) -> Vec<(StackObject<'_>, SpecProblem)> {
     let mut all: Vec<(StackObject<'_>, SpecProblem)> = Vec::new();
@@ -72,7 +75,31 @@ pub fn stack(stack: &StackSpec) -> Vec<(StackObject<'_>, SpecProblem)> {
     for spec in &stack.configs {
         add(StackObject::Config(&spec.name), super::file(spec));
     }
+    all.extend(excess_data(stack));
     all
+}
+
+/// The problem of the first secret or config that does not fit into the deploy.
+fn excess_data(stack: &StackSpec) -> Option<(StackObject<'_>, SpecProblem)> {
+    let secrets = stack
+        .secrets
+        .iter()
+        .map(|s| (StackObject::Secret(&s.name), s.data.len()));
+    let configs = stack
+        .configs
+        .iter()
+        .map(|c| (StackObject::Config(&c.name), c.data.len()));
+    let mut sum = 0;
+    let (object, _) = secrets.chain(configs).find(|(_, bytes)| {
+        sum += bytes;
+        sum > DATA_MAX
+    })?;
+    let mut out = Problems::of("stack", &stack.namespace);
+    out.add(SpecPart::Data, format!(
+        "the secrets and configs of the stack have more than {} MiB together: put large files into an image or a volume",
+        DATA_MAX >> 20
+    ));
+    Some((object, out.all.pop()?))
 }
 
 /// The ports and fixed addresses that the services of a stack have claimed.

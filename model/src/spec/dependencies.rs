@@ -2,8 +2,8 @@
 
 use super::{RestartCondition, ServiceSpec};
 
-/// Maximum number of dependencies of one service.
-pub const DEPENDENCIES_MAX: usize = 32;
+/// Maximum number of dependencies of one service. A gateway may depend on all services of the largest stack.
+pub const DEPENDENCIES_MAX: usize = 500;
 
 /// A condition on another service. It must be satisfied before the first task of a service runs.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]

@@ -63,7 +63,7 @@ impl Settings {
     }
 
     fn parse(text: &str) -> Result<Self, String> {
-        let text = text.strip_prefix('\u{feff}').unwrap_or(text);
+        let text = model::bom::strip(text);
         let mut settings: Self = toml::from_str(text).map_err(|e| e.to_string().trim_end().to_owned())?;
         settings
             .registries

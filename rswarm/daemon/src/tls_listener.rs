@@ -65,7 +65,8 @@ impl TlsServer {
 
     fn certificates(self, path: &Path) -> Result<Vec<CertificateDer<'static>>, DaemonError> {
         let text = self.read(path)?;
-        let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&text).collect();
+        let found: Result<Vec<_>, _> =
+            CertificateDer::pem_slice_iter(model::bom::strip(text.as_slice())).collect();
         let found = found.map_err(|e| self.wrong(path, e))?;
         if found.is_empty() {
             return Err(self.wrong(path, "it contains no certificate"));
@@ -89,7 +90,8 @@ impl TlsServer {
         let certificate = self.certificates(&folder.join("cert.pem"))?;
         let file = folder.join("key.pem");
         let key = self.read(&file)?;
-        let key = PrivateKeyDer::from_pem_slice(&key).map_err(|e| self.wrong(&file, e))?;
+        let key = PrivateKeyDer::from_pem_slice(model::bom::strip(key.as_slice()))
+            .map_err(|e| self.wrong(&file, e))?;
         let builder = ServerConfig::builder_with_provider(proto::identity::provider());
         let builder = builder
             .with_safe_default_protocol_versions()

@@ -34,7 +34,7 @@ impl IgnoreRules {
     /// # Errors
     /// A sentence with the number of the invalid line, and what is wrong.
     pub fn parse(text: &str) -> Result<Self, InvalidValue> {
-        let text = text.strip_prefix('\u{feff}').unwrap_or(text);
+        let text = bom::strip(text);
         let mut rules = Vec::new();
         for (number, line) in text.lines().enumerate() {
             if line.starts_with('#') {

@@ -7,8 +7,9 @@ use super::ContainerConfig;
 /// Maximum size in bytes of the program arguments and environment variables together. The kernel allows 2 MiB
 /// (execve(2)).
 const WORDS_MAX: usize = 1 << 20;
-/// Maximum number of mounts of a container, including files with given content.
-const MOUNTS_MAX: usize = 1_000;
+/// Maximum number of mounts of a container, including files with given content. The managers admit 1,000, to which the image and
+/// the node add their own.
+const MOUNTS_MAX: usize = 1_100;
 /// Maximum number of image layers in the root file system of a container, as in overlayfs.
 const LAYERS_MAX: usize = 500;
 /// Maximum length in bytes of the name of an AppArmor profile. The kernel reads less than a page of memory.

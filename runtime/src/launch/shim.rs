@@ -24,9 +24,9 @@ use crate::state::private_env;
 use crate::state::state_dir::{self, EXIT, ExitStatus, RUNNING, RunningProcesses};
 use crate::sys::{self, Cloned};
 
-/// Maximum size in bytes of the launch plan that the shim reads. Arguments, environment and secrets have lower limits
-/// of their own.
-const PLAN_MAX: u64 = 64 << 20;
+/// Maximum size in bytes of the launch plan that the shim reads. The managers admit 32 MiB of secrets and configs,
+/// and each of their bytes takes up to four in JSON.
+const PLAN_MAX: u64 = 160 << 20;
 /// Size in bytes that most launch plans do not exceed.
 const PLAN_USUAL: usize = 16 << 10;
 

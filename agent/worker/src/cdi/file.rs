@@ -98,7 +98,7 @@ impl DeviceFile {
     /// The reason, with the place in the file.
     pub(super) fn parse(text: &str) -> Result<Self, String> {
         // The reader takes a byte order mark for indentation.
-        let text = text.trim_start_matches('\u{feff}');
+        let text = model::bom::strip(text);
         let file = simplified(text).and_then(|text| serde_yaml::from_str(&text));
         file.map_err(|e| e.to_string())
     }

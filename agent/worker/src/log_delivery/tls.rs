@@ -124,7 +124,9 @@ fn read_pem<T: PemObject>(path: &str, what: &str) -> Result<Vec<T>, String> {
         ));
     }
     let text = fs::read(path).map_err(|e| unusable(path, e))?;
-    let all = T::pem_slice_iter(&text).collect::<Result<Vec<_>, _>>().ok();
+    let all = T::pem_slice_iter(model::bom::strip(text.as_slice()))
+        .collect::<Result<Vec<_>, _>>()
+        .ok();
     all.filter(|all| !all.is_empty())
         .ok_or_else(|| unusable(path, format!("it contains no {what} in PEM format")))
 }

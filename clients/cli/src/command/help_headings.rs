@@ -6,7 +6,7 @@ use clap::{Arg, Command};
 #[rustfmt::skip]
 const HEADINGS: &[(&str, &str)] = &[
     ("Project", "file compose-file compose project-name project-directory env-file profile strict"),
-    ("Kubernetes and Helm", "values set set-string set-file set-json set-literal reuse-values reset-then-reuse-values reset-values version repo devel plain-http skip host reach keep-secrets new-secrets"),
+    ("Kubernetes and Helm", "values set set-string set-file set-json set-literal reuse-values reset-then-reuse-values reset-values version repo username password devel plain-http skip host reach keep-secrets new-secrets"),
     ("Images", "build no-build pull resolve-image with-registry-auth"),
     ("Services", "prune force-recreate no-deps always-recreate-deps no-recreate no-start renew-anon-volumes scale stop-timeout ignore-budget"),
     ("After a refusal", "change-dialect change-origin start-empty take-routes"),

@@ -16,6 +16,7 @@ mod source;
 mod steps;
 pub(super) mod terminal;
 mod two_phases;
+mod values;
 
 use std::collections::BTreeMap;
 
@@ -78,6 +79,8 @@ pub(crate) enum Command {
     Source(source::SourceArgs),
     /// List the passwords that the chart of a stack has generated, or print one
     Passwords(passwords::PasswordsArgs),
+    /// Print the values that the chart of a stack was given, as JSON
+    Values(values::ValuesArgs),
     /// Return a stack to an earlier revision, or bring a removed stack back
     Rollback(history::RollbackArgs),
     /// Deploy a Compose project from a git repository, now and after each new commit
@@ -138,6 +141,7 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
         Command::Config(args) => config::run(&args)?,
         Command::History(args) => history::history(client, &args).await?,
         Command::Source(args) => source::run(client, &args).await?,
+        Command::Values(args) => values::run(client, &args).await?,
         Command::Passwords(args) => passwords::run(client, &args).await?,
         Command::Rollback(args) => return history::rollback(client, &args).await,
         Command::Diff {

@@ -85,6 +85,7 @@ pub(super) fn insert(
     write_for_level(scratch, &mut spec);
     ignore_host_ports(&mut spec, warnings);
     resolve(scratch, &mut spec)?;
+    super::limits::check_files(scratch, &spec, None)?;
     if let (Some(rule), ServiceMode::Replicated { replicas }) = (&spec.autoscale, &mut spec.mode) {
         *replicas = (*replicas).clamp(rule.min, rule.max);
     }
@@ -316,6 +317,7 @@ pub(super) fn change(
     write_for_level(scratch, &mut spec);
     ignore_host_ports(&mut spec, warnings);
     resolve(scratch, &mut spec)?;
+    super::limits::check_files(scratch, &spec, Some(&*service.spec))?;
     let old = &service.spec;
     keep_scaled(&mut spec, old, warnings);
     // Only the request for a whole stack has a cause, and its platform is the key of a file.

@@ -27,7 +27,7 @@ const COMMANDS: &[(&str, &str)] = &[
     ("RollbackStack", "stack rollback"),
     ("StackHistory", "stack history"),
     ("CompareCopies", "compose exec"),
-    ("GetRelease", "stack passwords|deploy|diff"),
+    ("GetRelease", "stack passwords|values|deploy|diff"),
     ("GetStackSource", "stack source"),
     ("CompareStack", "stack diff"),
     ("PlanStack", "stack diff"),

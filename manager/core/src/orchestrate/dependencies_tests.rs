@@ -195,7 +195,7 @@ fn dependencies_that_can_never_be_satisfied_are_refused() {
         (
             "more than may",
             many(DEPENDENCIES_MAX + 1),
-            Some("more than 32 services"),
+            Some("more than 500 services"),
         ),
         (
             "restarts for ever",

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use rustls::CertificateError;
-use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use server_trust::{ServerVerifier, tls_client_config};
@@ -46,12 +46,14 @@ impl CertificateFiles {
                     }
                     Some("cert") => {
                         let key = path.with_extension("key");
-                        let key = PrivateKeyDer::from_pem_file(&key).map_err(|e| {
-                            wrong(
-                                &path,
-                                format!("the key file {} cannot be read: {e}", key.display()),
-                            )
-                        })?;
+                        let key = read_pem(&key)
+                            .and_then(|text| PrivateKeyDer::from_pem_slice(&text))
+                            .map_err(|e| {
+                                wrong(
+                                    &path,
+                                    format!("the key file {} cannot be read: {e}", key.display()),
+                                )
+                            })?;
                         all.own = Some((path.clone(), certificates(&path)?, key));
                     }
                     Some(_) | None => {}
@@ -124,9 +126,14 @@ fn wrong(path: &Path, problem: String) -> RegistryError {
     }
 }
 
+fn read_pem(path: &Path) -> Result<Vec<u8>, pem::Error> {
+    let text = std::fs::read(path).map_err(pem::Error::Io)?;
+    Ok(bom::strip(text.as_slice()).to_vec())
+}
+
 fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, RegistryError> {
-    let all: Vec<_> = CertificateDer::pem_file_iter(path)
-        .and_then(Iterator::collect)
+    let all: Vec<_> = read_pem(path)
+        .and_then(|text| CertificateDer::pem_slice_iter(&text).collect())
         .map_err(|e| {
             wrong(
                 path,

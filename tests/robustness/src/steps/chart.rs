@@ -24,7 +24,7 @@ pub(crate) const STEPS: &[Action] = &[
     Action {
         name: "chart-passwords",
         harm: Harm::None,
-        commands: &["stack passwords"],
+        commands: &["stack passwords", "stack values"],
         run: passwords,
         ..CHART
     },
@@ -68,6 +68,7 @@ fn up(turn: &Turn) -> Outcome {
 
 /// The command prints the password that the database has.
 fn passwords(turn: &Turn) -> Outcome {
+    turn.expect_code(&turn.attempt("rswarm stack values wiki")?, 0, WIKI);
     let output = turn.attempt("rswarm stack passwords wiki db.password")?;
     turn.expect_code(&output, 0, WIKI);
     if !output.ok() {

@@ -32,6 +32,12 @@ pub(super) struct ChartArgs {
     /// Fetch the chart from the repository at this URL
     #[arg(long, value_name = "URL")]
     repo: Option<String>,
+    /// Fetch the chart as this user [default: the login that helm has stored]
+    #[arg(long, value_name = "NAME")]
+    username: Option<String>,
+    /// Fetch the chart with this password
+    #[arg(long, value_name = "PASSWORD")]
+    password: Option<String>,
     /// Also consider development versions of the chart
     #[arg(long)]
     devel: bool,
@@ -68,6 +74,8 @@ impl ChartArgs {
                 .as_ref()
                 .map(|version| format!("--version={version}")),
             self.repo.as_ref().map(|url| format!("--repo={url}")),
+            self.username.as_ref().map(|name| format!("--username={name}")),
+            self.password.as_ref().map(|text| format!("--password={text}")),
             self.devel.then(|| "--devel".to_owned()),
             self.plain_http.then(|| "--plain-http".to_owned()),
         ];

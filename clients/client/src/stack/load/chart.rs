@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::io::Read;
 
-use deploy::kubernetes::StoredObject;
+use deploy::kubernetes::{RENDERED_MARK, StoredObject};
 use deploy::{ReadError, Source};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -102,6 +102,14 @@ impl ChartValues {
             }
         }
         leaves("", &self.given)
+    }
+
+    /// The values of the user as JSON, in which Helm cannot take a text such as `no` for another type.
+    pub(crate) fn given_json(&self) -> String {
+        match self.has_given() {
+            true => format!("{:#}", self.given),
+            false => "{}".to_owned(),
+        }
     }
 
     /// Whether the user has given any.
@@ -248,9 +256,17 @@ impl Chart {
         let mut arguments = vec!["pull".to_owned(), format!("--destination={path}")];
         arguments.extend(choices.download.iter().cloned());
         arguments.extend(["--".to_owned(), self.place.clone()]);
+        let passwords = choices
+            .download
+            .iter()
+            .filter_map(|option| option.strip_prefix("--password="));
         let call = RenderCall {
             program: "helm",
             arguments,
+            hidden: passwords
+                .filter(|text| text.len() >= HIDDEN_BYTES_MIN)
+                .map(str::to_owned)
+                .collect(),
             ..RenderCall::default()
         };
         machine
@@ -426,7 +442,12 @@ pub(crate) fn rendered_sources(name: &str, output: &str) -> Vec<Source> {
             } else {
                 format!("{template} (rendered document {number})")
             },
-            text: format!("{text}\n"),
+            // The mark comes last, so that the lines keep their numbers.
+            text: if template.is_empty() || !text.contains("{{") {
+                format!("{text}\n")
+            } else {
+                format!("{text}\n{RENDERED_MARK}{template}\n")
+            },
         }
     });
     sources.collect()
@@ -545,5 +566,17 @@ mod tests {
             &mut hidden,
         );
         assert_eq!(hidden, ["s3cret", "'mail'", "\"mail\""]);
+    }
+
+    #[test]
+    fn only_the_output_of_helm_may_have_the_words_of_a_chart() {
+        let map = "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: a}\ndata: {a: '{{ .Release.Tag }}'}\n";
+        for (template, is_read) in [("a/templates/a.yaml", true), ("", false)] {
+            let sources = rendered_sources("a", &format!("---\n# Source: {template}\n{map}"));
+            assert_eq!(
+                deploy::kubernetes::objects_of(&sources, &[], "a").is_ok(),
+                is_read
+            );
+        }
     }
 }

@@ -321,7 +321,7 @@ impl ProjectTexts {
         let why = if (chart.has_values() || chart.earlier != EarlierValues::default()) && !has_chart {
             "the options for values need a Helm chart, and the files have none: name the folder with Chart.yaml"
         } else if !chart.download.is_empty() && !self.charts.iter().any(|chart| chart.is_remote) {
-            "--version, --devel and --plain-http are for a chart in a registry or repository, and the files are on this machine: remove the option"
+            "--username, --password, --version, --devel and --plain-http are for a chart in a registry or repository, and the files are on this machine: remove the option"
         } else if !self.are_manifests
             && (!choices.skip.is_empty()
                 || choices.host.as_ref().is_some_and(|host| !host.is_empty())

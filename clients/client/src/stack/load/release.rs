@@ -249,6 +249,21 @@ impl KnownRelease {
     }
 }
 
+/// The values that the user has given to the charts of a stack, as JSON, by the names of the charts.
+///
+/// # Errors
+/// The managers refuse or do not answer, or the release cannot be read.
+pub async fn chart_values<E>(client: &Client<E>, stack: &str) -> Result<BTreeMap<String, String>, E>
+where
+    E: CallError + From<StackError>,
+{
+    let all = KnownRelease::read(client, stack).await?.content.values;
+    Ok(all
+        .into_iter()
+        .map(|(chart, values)| (chart, values.given_json()))
+        .collect())
+}
+
 /// The `stored` objects that stay beside the `given` ones of these `charts` and of files. With `is_whole`, only data that a chart keeps does.
 pub(crate) fn staying(
     mut stored: Vec<StoredObject>,

@@ -1,0 +1,173 @@
+//! Refuses a service whose secrets and configs no node could hand to a container, before its tasks stop for them.
+
+use model::Level;
+use model::spec::{ContainerSpec, ServiceSpec};
+
+use super::{Refusal, level};
+use crate::state::State;
+
+/// Maximum size of the secrets and configs of one container, in bytes. The launch plan of the runtime has room for them.
+const FILES_MAX: usize = 32 << 20;
+/// The same for the nodes that may be in a cluster below [`Level::LARGE_SERVICES`].
+const OLDER_FILES_MAX: usize = 15 << 20;
+
+/// The bytes of the container that has the most.
+fn file_bytes(state: &State, spec: &ServiceSpec) -> usize {
+    let of_one = |c: &ContainerSpec| -> usize {
+        let secrets = c
+            .secrets
+            .iter()
+            .filter_map(|r| Some(state.secret(r.id)?.spec.data.len()));
+        let configs = c
+            .configs
+            .iter()
+            .filter_map(|r| Some(state.config(r.id)?.spec.data.len()));
+        secrets.chain(configs).sum()
+    };
+    spec.task.containers().map(of_one).max().unwrap_or(0)
+}
+
+/// Checks a spec with resolved references. If the `stored` one is above a limit already, only growth is refused.
+pub(super) fn check_files(
+    state: &State,
+    spec: &ServiceSpec,
+    stored: Option<&ServiceSpec>,
+) -> Result<(), Refusal> {
+    let bytes = file_bytes(state, spec);
+    if bytes <= OLDER_FILES_MAX || stored.is_some_and(|old| bytes <= file_bytes(state, old)) {
+        return Ok(());
+    }
+    let above = |limit: usize| {
+        format!(
+            "service {}: a container with more than {} MiB of secrets and configs",
+            spec.name,
+            limit >> 20
+        )
+    };
+    if bytes > FILES_MAX {
+        return Err(Refusal::invalid(format!(
+            "{} cannot start: put large files into the image or a volume",
+            above(FILES_MAX)
+        )));
+    }
+    level::require(
+        state,
+        Level::LARGE_SERVICES,
+        &above(OLDER_FILES_MAX),
+        "fail to start it",
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use model::ConfigId;
+    use model::spec::{CONFIG_MAX, ConfigRef, ConfigSpec, Dependency, FileTarget, StackSpec};
+
+    use super::*;
+    use crate::admit;
+    use crate::orchestrate::tests::{Sim, spec};
+
+    fn large(number: usize) -> ConfigSpec {
+        ConfigSpec {
+            name: format!("large{number}"),
+            data: vec![b'x'; CONFIG_MAX],
+            ..ConfigSpec::default()
+        }
+    }
+
+    #[test]
+    fn a_service_is_admitted_only_if_all_hosts_of_the_level_cope() {
+        for (level, configs, dependencies, wanted) in [
+            (7, 15, 32, ""),
+            (7, 16, 0, "E_LEVEL"),
+            (7, 0, 33, "E_LEVEL"),
+            (8, 32, 33, ""),
+            (8, 33, 0, "more than 32 MiB"),
+        ] {
+            let mut sim = Sim::new(0);
+            sim.write_at(Level::new(level));
+            let made = admit::create_file(&sim.state, large(0), sim.now, &mut sim.ids);
+            sim.admit(made);
+            let mut web = spec("a", 1);
+            web.task.container.configs = Vec::from_iter((0..configs).map(|n| ConfigRef {
+                id: ConfigId::NIL,
+                name: "large0".into(),
+                target: FileTarget {
+                    name: format!("/f{n}"),
+                    uid: 0,
+                    gid: 0,
+                    mode: 0o444,
+                },
+            }));
+            web.task.depends_on = Vec::from_iter((0..dependencies).map(|n| Dependency {
+                service: format!("s{n}"),
+                optional: true,
+                ..Dependency::default()
+            }));
+            let refusal = admit::create_service(&sim.state, web, sim.now, &mut sim.ids).err();
+            let said = refusal.map(|why| why.to_string()).unwrap_or_default();
+            assert!(
+                said.contains(wanted) && said.is_empty() == wanted.is_empty(),
+                "{wanted}: {said}"
+            );
+        }
+    }
+
+    #[test]
+    fn the_size_of_a_deploy_is_known_without_a_cluster() {
+        for (count, problems) in [(31, 0), (32, 1)] {
+            let stack = StackSpec {
+                configs: (0..count).map(large).collect(),
+                ..StackSpec::default()
+            };
+            assert_eq!(model::check::stack(&stack).len(), problems);
+        }
+    }
+
+    #[test]
+    fn a_list_beyond_its_limit_is_told_the_limit() {
+        type Fill = fn(&mut ServiceSpec, usize);
+        let rows: [(Fill, &str); 3] = [
+            (
+                |s, n| s.task.container.env = (0..n).map(|n| format!("V{n}=")).collect(),
+                "environment variables",
+            ),
+            (
+                |s, n| s.labels = (0..n).map(|n| (format!("l{n}"), String::new())).collect(),
+                "1000 labels",
+            ),
+            (
+                |s, n| {
+                    let target = |n| FileTarget {
+                        name: format!("/f{n}"),
+                        uid: 0,
+                        gid: 0,
+                        mode: 0o444,
+                    };
+                    let c = &mut s.task.container;
+                    c.configs = Vec::from_iter((1..n).map(|n| ConfigRef {
+                        id: ConfigId::NIL,
+                        name: "a".into(),
+                        target: target(n),
+                    }));
+                    c.secrets = vec![model::spec::SecretRef {
+                        id: model::SecretId::NIL,
+                        name: "a".into(),
+                        target: target(0),
+                        variable: String::new(),
+                    }];
+                },
+                "configs together",
+            ),
+        ];
+        for (fill, wanted) in rows {
+            let [within, beyond] = [1_000, 1_001].map(|count| {
+                let mut web = spec("a", 1);
+                fill(&mut web, count);
+                model::check::service(&web)
+            });
+            assert!(within.is_empty(), "{within:?}");
+            assert!(beyond[0].message.contains(wanted), "{beyond:?}");
+        }
+    }
+}
