@@ -201,6 +201,8 @@ pub struct ServiceAccess {
     pub metadata_addresses: Vec<IpAddr>,
     /// The names of the service inside its stack, and the ports of its virtual address.
     pub discovery: crate::spec::Discovery,
+    /// The names that Compose gives to the containers, without their numbers, such as `shop-db`.
+    pub container_stems: Vec<String>,
     /// Virtual addresses of the names with `own_address`.
     pub name_vips: Vec<crate::object::NameVip>,
     /// The tasks that must not start yet, in ascending order; empty unless a name leads to all other tasks.

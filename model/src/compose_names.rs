@@ -5,6 +5,8 @@ use crate::spec::{JOINED_LABEL, Labels, Life, NAME_MAX, ONE_OFF_LABEL, STACK_LAB
 
 /// Label of a service with its `container_name`.
 pub const CONTAINER_NAME_LABEL: &str = "compose.container-name";
+/// Label of a network that has outlived its project, because others used it. The next deploy of that project takes it back.
+pub const LEFT_NETWORK_LABEL: &str = "compose.left-by-down";
 /// Label of a container with the name of its project.
 pub const PROJECT_LABEL: &str = "com.docker.compose.project";
 /// Label of a container with the key of its service.
@@ -112,9 +114,14 @@ impl<'a> ProjectContainer<'a> {
         match (self.given_name, slot) {
             _ if self.is_one_off => None,
             (Some(name), _) => Some(name.to_owned()),
-            (None, SlotKey::Replica(number)) => Some(format!("{}-{}-{number}", self.project, self.key)),
+            (None, SlotKey::Replica(number)) => Some(format!("{}-{number}", self.name_stem()?)),
             (None, SlotKey::Node(_)) => None,
         }
+    }
+
+    /// Its [`Self::name`] without the number, such as `shop-db`; `None` if the name has no number.
+    pub fn name_stem(&self) -> Option<String> {
+        (self.given_name.is_none() && !self.is_one_off).then(|| format!("{}-{}", self.project, self.key))
     }
 
     /// Whether this is its [`Self::name`].

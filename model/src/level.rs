@@ -179,6 +179,8 @@ impl Level {
     pub const METADATA_GRANTS: Self = Self(8);
     /// A service may have more than 32 dependencies, and a container more than 15 MiB of secrets and configs.
     pub const LARGE_SERVICES: Self = Self(8);
+    /// Lowest level at which projects share networks, and keep ranges and earlier addresses. An older manager would ignore them.
+    pub const PROJECT_NETWORKS: Self = Self(8);
     /// The highest level that this build knows. The lower ones are released, and therefore closed.
     pub const OURS: Self = Self(8);
 

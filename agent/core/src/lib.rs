@@ -37,6 +37,7 @@ pub mod floating;
 
 // All tasks of the host: their network, their statuses and their use of the host.
 pub mod closed_ports;
+mod container_names;
 pub mod host_routes;
 pub mod kept_logs;
 pub mod network;

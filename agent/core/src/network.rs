@@ -254,6 +254,7 @@ pub fn wanted_network(
         // Services often have their own name as host name. That name leads to the service.
         net.names.entry(name).or_insert(addresses);
     }
+    crate::container_names::add(set, &mut net.names, &mut near);
     for task in here() {
         let networks = net
             .dns_clients

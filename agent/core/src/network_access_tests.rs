@@ -321,3 +321,27 @@ fn a_visitor_sees_only_the_long_names_of_a_stack_and_has_no_host_name_there() {
     (left.networks, left.access.discovery.reach) = (Vec::new(), Vec::new());
     assert!(!seen(&set).1, "a task that is left over");
 }
+
+#[test]
+fn the_name_of_a_container_leads_to_one_service_and_yields_to_aliases() {
+    let found = |set: &AssignmentSet| network(set).names.remove(&(7, "shop-api-1".to_owned()));
+    let mut set = assignments();
+    for (id, vip) in [(API, "10.0.0.30"), (OTHER, "10.0.0.40")] {
+        let service = edit(&mut set, id);
+        (service.is_single, service.mode) = (id == OTHER, model::spec::EndpointMode::Vip);
+        service.networks = vec![model::assignment::ServiceNetwork {
+            network: NEAR,
+            aliases: Vec::new(),
+            vips: vec![ip(vip)],
+        }];
+    }
+    edit(&mut set, API).others[0].name = "shop_api.1".into();
+    edit(&mut set, API).access.container_stems = vec!["shop-API".into()];
+    assert_eq!(found(&set), Some(vec![ip("10.0.0.3")]));
+    edit(&mut set, API).is_single = true;
+    assert_eq!(found(&set), Some(vec![ip("10.0.0.30")]));
+    edit(&mut set, OTHER).access.container_stems = vec!["shop-api".into()];
+    assert_eq!(found(&set), None);
+    edit(&mut set, OTHER).networks[0].aliases = vec!["shop-api-1".into()];
+    assert_eq!(found(&set), Some(vec![ip("10.0.0.40")]));
+}

@@ -51,12 +51,15 @@ pub(crate) struct ComposeNetwork {
     pub labels: Labels,
     /// The `subnet` of each entry of `ipam.config`. The entry may lack it.
     pub subnets: Vec<Option<Positioned<String>>>,
+    /// The same for `ip_range`.
+    pub ranges: Vec<Option<Positioned<String>>>,
 }
 
 impl ComposeNetwork {
     pub(super) fn read(entry: &YamlEntry) -> Self {
         let node = &entry.node;
         let subnet = |pool: &YamlNode| positioned(pool, POOL.subnet);
+        let range = |pool: &YamlNode| positioned(pool, POOL.ip_range);
         Self {
             object: ComposeObject::read(entry, NETWORK.name, NETWORK.external),
             driver: positioned(node, NETWORK.driver),
@@ -69,6 +72,7 @@ impl ComposeNetwork {
             enable_ipv6: flag(node, NETWORK.enable_ipv6),
             labels: pairs(node, NETWORK.labels),
             subnets: (node.get(NETWORK.ipam)).map_or_else(Vec::new, |ipam| items(ipam, IPAM.config, subnet)),
+            ranges: (node.get(NETWORK.ipam)).map_or_else(Vec::new, |ipam| items(ipam, IPAM.config, range)),
         }
     }
 }

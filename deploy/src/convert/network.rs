@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::str::FromStr;
 
+use ipnet::IpNet;
 use model::NetworkId;
 use model::spec::{
     ENCRYPTED, Labels, NetworkAttachment, NetworkSpec, Reading, reached_network, without_effect,
@@ -203,8 +204,29 @@ fn spec(network: &ComposeNetwork, name: String, stack: &mut StackContext<'_>) ->
         ingress: false,
         ipv6: network.enable_ipv6,
         subnets,
+        ranges: ranges(network, stack),
         ..NetworkSpec::default()
     }
+}
+
+/// Each `ip_range` that lies in the subnet beside it.
+fn ranges(network: &ComposeNetwork, stack: &mut StackContext<'_>) -> Vec<IpNet> {
+    let mut all = Vec::new();
+    for (i, (subnet, range)) in network.subnets.iter().zip(&network.ranges).enumerate() {
+        let Some(range) = range.as_ref().filter(|range| !range.value.is_empty()) else {
+            continue;
+        };
+        let subnet = subnet.as_ref().and_then(|own| own.value.parse::<IpNet>().ok());
+        match subnet.zip(range.value.parse::<IpNet>().ok()) {
+            Some((subnet, part)) if subnet.contains(&part) => all.push(part.trunc()),
+            Some(_) | None => stack.report.warn(
+                range.at,
+                &format!("networks.{}.ipam.config[{i}].ip_range", network.object.key),
+                "ignored: write a part of the subnet, such as 10.20.0.128/25 for 10.20.0.0/24",
+            ),
+        }
+    }
+    all
 }
 
 /// The options of a new network. An unknown one without a value is not set.

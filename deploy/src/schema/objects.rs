@@ -69,7 +69,7 @@ keys!(
     POOL = PoolKeys {
         subnet: used(Shape::Text),
         _gateway: ignored(Shape::Text, NO_GATEWAY),
-        _ip_range: ignored(Shape::Text, WHOLE_SUBNET),
+        ip_range: used(Shape::Text).in_swarm(SwarmRule::Dropped(WHOLE_SUBNET)),
         _aux_addresses: ignored(Shape::Pairs(false), WHOLE_SUBNET),
     }
 );

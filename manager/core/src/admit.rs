@@ -33,6 +33,7 @@ mod owner;
 mod pin;
 mod placement;
 mod planner;
+mod project_networks;
 mod reach;
 mod rebalance;
 mod releases;

@@ -9,10 +9,10 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use model::object::{Network, Task};
-use model::spec::{EndpointMode, Family, PortSpec, PublishMode, ServiceSpec};
+use model::object::{Network, Object, Task};
+use model::spec::{EndpointMode, Family, PortSpec, PublishMode, STACK_LABEL, ServiceSpec};
 use model::task_state::TaskState;
-use model::{NetworkId, TaskId, Timestamp};
+use model::{NetworkId, TaskId, Timestamp, check};
 
 pub(crate) use address::{
     free_subnet, free_vni, held_within, hidden_routes, hosts_within, is_unavoidable, overlaps,
@@ -20,7 +20,7 @@ pub(crate) use address::{
 pub(crate) use endpoint::{EndpointError, check_not_lent, check_unused, endpoint};
 pub(crate) use port::{free_port, ports_on};
 
-use self::address::{Search, free_address};
+use self::address::{Search, free_address, range_of};
 use crate::state::{Scratch, State};
 
 /// Gives new tasks their addresses. If no address is free, the task stays New, and its status and `report` contain the
@@ -142,7 +142,10 @@ pub(crate) fn vips(
             let fits = |a: IpAddr| Family::of(a) == family && asked.is_none_or(|asked| asked == a);
             let kept = have.iter().find(|(n, a)| *n == attachment.network && fits(*a));
             let new = || match state.network(attachment.network) {
-                Some(network) => vip(state, network, family, asked, seed),
+                Some(network) => {
+                    let wanted = asked.or_else(|| earlier_vip(state, spec, network, family));
+                    vip(state, network, family, wanted, seed)
+                }
                 None => Ok(None),
             };
             let address = kept.map_or_else(new, |(_, address)| Ok(Some(*address)))?;
@@ -150,6 +153,26 @@ pub(crate) fn vips(
         }
     }
     Ok(vips)
+}
+
+/// The virtual address that a service had last, if it is still free. A proxy may have looked it up only once.
+fn earlier_vip(state: &Scratch, spec: &ServiceSpec, network: &Network, family: Family) -> Option<IpAddr> {
+    let history = &state.stack(spec.labels.get(STACK_LABEL)?)?.history;
+    // A network that was made again has another id, so the subnet tells which address is meant.
+    let fits = |address: &IpAddr| {
+        Family::of(*address) == family
+            && check::can_be_given(&network.subnets, *address)
+            && network
+                .subnets
+                .iter()
+                .any(|s| range_of(network, s).contains(address))
+    };
+    let objects = history.iter().rev().flat_map(|revision| &revision.before);
+    let last = objects.filter(|old| old.name() == spec.name).find_map(|old| {
+        let Object::Service(old) = old else { return None };
+        old.endpoint.vips.iter().map(|(_, address)| *address).find(fits)
+    })?;
+    (!state.address_in_use(network.id, last) && !state.fixed_addresses.contains(&last)).then_some(last)
 }
 
 /// A new virtual address of a service in a network: the requested address, or any free one. Returns `None` if the

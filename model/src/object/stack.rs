@@ -112,9 +112,11 @@ impl Stack {
     /// The revision `number` and those before it, newest first. A stack that is made again after its removal inherits none.
     fn life_until(&self, number: u64) -> impl Iterator<Item = &Arc<StackRevision>> {
         let earlier = self.history.iter().rev().skip_while(move |r| r.number > number);
+        // A network that others use goes in a later revision than the rest.
+        let removals = earlier.clone().take_while(|r| r.is_removed).count();
         let life = earlier
             .enumerate()
-            .take_while(|(age, r)| *age == 0 || !r.is_removed);
+            .take_while(move |(age, r)| *age < removals || !r.is_removed);
         life.map(|(_, r)| r)
     }
 

@@ -68,8 +68,7 @@ pub struct NetworkSpec {
     /// Addresses of the host in the subnets, one a subnet at most. Only networks of one host have a choice; absent: the
     /// first address.
     pub gateways: Vec<IpAddr>,
-    /// Parts of the subnets from which containers get their addresses, one a subnet at most. Only networks of one host
-    /// have a choice; absent: the whole subnet.
+    /// Parts of the subnets from which containers get their addresses, one a subnet at most; absent: the whole subnet.
     pub ranges: Vec<IpNet>,
     /// Name → address that no container gets, because a device outside of the host has it. Only for networks of one
     /// host.

@@ -72,6 +72,8 @@ fn gateway(subnet: &IpNet) -> IpAddr {
 pub(crate) fn shown(spec: &NetworkSpec, subnets: &[IpNet]) -> NetworkCreateJson {
     let pool = |subnet: &IpNet| IpamConfigJson {
         subnet: subnet.to_string(),
+        range: (spec.ranges.iter().find(|range| subnet.contains(*range)))
+            .map_or_else(String::new, ToString::to_string),
         gateway: gateway(subnet).to_string(),
         ..IpamConfigJson::default()
     };

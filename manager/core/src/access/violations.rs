@@ -177,7 +177,7 @@ impl<'a> Inspection<'a> {
         let NetworkSpec {
             name: _,
             labels,
-            // The checks of a spec leave only `overlay` and its encryption, and no gateways, ranges or reserved addresses.
+            // The checks of a spec leave only `overlay` and its encryption, and no gateways or reserved addresses. Ranges lie in the subnets.
             driver: _,
             options: _,
             gateways: _,

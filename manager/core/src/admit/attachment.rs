@@ -10,7 +10,7 @@ use model::spec::{
 };
 use model::{NodeId, Timestamp};
 
-use super::{Admitted, Refusal, RefusalKind, service};
+use super::{Admitted, Refusal, RefusalKind, project_networks, service};
 use crate::state::{Kind, Scratch, State};
 
 /// A request of a node to connect one of its containers to a network.
@@ -65,7 +65,7 @@ pub fn attach_container(
     let Some(network) = state.network(id) else {
         return Err(Refusal::invalid(format!("network {name} was removed")));
     };
-    if !network.spec.attachable {
+    if !network.spec.attachable && !project_networks::is_open_to(state, network, node) {
         return Err(Refusal::new(
             RefusalKind::InUse,
             format!(

@@ -14,7 +14,8 @@ use model::task_state::TaskState;
 use model::{ConfigId, Level, SecretId, ServiceId, Timestamp, check};
 
 use super::{
-    Admitted, Refusal, RefusalKind, dependencies, level, network, owner, secrets_and_configs, service, switch,
+    Admitted, Refusal, RefusalKind, dependencies, level, network, owner, project_networks,
+    secrets_and_configs, service, switch,
 };
 use crate::network::routes::authorities;
 use crate::orchestrate::shortfall::{has_ended, has_failed_for_good};
@@ -346,6 +347,11 @@ impl<'a> StackUpdate<'a> {
         ids: &mut dyn IdSource,
     ) -> Result<(), Refusal> {
         super::generated_secrets::check_no_restore(self.state, &stack.namespace)?;
+        let is_project = project_networks::apply_to(self.state, &stack);
+        if is_project {
+            self.warnings
+                .extend(project_networks::share(self.state, &mut stack)?);
+        }
         claim_names(self.state, &mut stack)?;
         let external: BTreeSet<Key> = (external_names(&stack))
             .filter_map(|(kind, name)| self.state.named(kind, name))
@@ -354,6 +360,9 @@ impl<'a> StackUpdate<'a> {
         let goes = |name: &str| prune || dropped.contains(&name.to_owned());
         let namespace = stack.namespace;
         for spec in stack.networks {
+            if is_project {
+                self.change_internal(&spec, &stack.services)?;
+            }
             self.deploy_network(spec, now, ids)?;
         }
         for spec in stack.secrets {
@@ -559,12 +568,43 @@ impl<'a> StackUpdate<'a> {
         self.changes.iter().filter_map(id).collect()
     }
 
+    /// Opens or closes an existing network as `spec` says. Those of its services that are `sent` get new tasks.
+    fn change_internal(&mut self, spec: &NetworkSpec, sent: &[ServiceSpec]) -> Result<(), Refusal> {
+        let name = &spec.name;
+        let named = self.state.named(Kind::Network, name);
+        let Some(Object::Network(mut network)) = named.and_then(|key| self.state.object(key)) else {
+            return Ok(());
+        };
+        if network.spec.internal == spec.internal {
+            return Ok(());
+        }
+        for user in project_networks::rerouted_services(self.state, &network)? {
+            if sent.iter().any(|own| own.name == user) {
+                self.again.insert(user, true);
+            } else {
+                self.warnings.push(format!(
+                    "internal of network {name} changes, and service {user} is no part of this deploy: restart it if it cannot reach other machines"
+                ));
+            }
+        }
+        if !spec.internal {
+            self.warnings.push(format!(
+                "network {name} is no longer internal, so its services can reach other machines"
+            ));
+        }
+        Arc::make_mut(&mut network).spec.internal = spec.internal;
+        self.scratch.put(Object::Network(network));
+        Ok(())
+    }
+
     fn deploy_network(
         &mut self,
-        spec: NetworkSpec,
+        mut spec: NetworkSpec,
         now: Timestamp,
         ids: &mut dyn IdSource,
     ) -> Result<(), Refusal> {
+        self.warnings
+            .extend(project_networks::settle_ranges(self.state, &mut spec));
         let name = spec.name.clone();
         let named = self.scratch.named(Kind::Network, &name);
         let Some((key, Object::Network(old))) = named.and_then(|k| Some((k, self.scratch.object(k)?))) else {
@@ -578,18 +618,17 @@ impl<'a> StackUpdate<'a> {
             return Err(Refusal::new(
                 RefusalKind::InUse,
                 format!(
-                    "network {name} exists with other settings: {differing}. Only its labels and attachable can change, and subnets can be added (rswarm network update --subnet-add): remove it and its services first, or give the new network another name"
+                    "network {name} exists with other settings: {differing}. These cannot change, but subnets can be added (rswarm network update --subnet-add): remove it and its services first, or give the new network another name"
                 ),
             ));
         }
-        let verdict = match self.state.network(old.id) {
-            Some(_) => StackVerdict::of_existing(
-                spec.labels == old.spec.labels && spec.attachable == old.spec.attachable,
-            ),
-            None => StackVerdict::Created,
-        };
         let mut new = Arc::unwrap_or_clone(old);
         (new.spec.labels, new.spec.attachable) = (spec.labels, spec.attachable);
+        new.spec.ranges = spec.ranges;
+        let verdict = match self.state.network(new.id) {
+            Some(was) => StackVerdict::of_existing(was.spec == new.spec),
+            None => StackVerdict::Created,
+        };
         self.scratch.put(Object::Network(Arc::new(new)));
         self.note(key, name, verdict);
         Ok(())

@@ -3,8 +3,9 @@
 use model::object::{Key, Object, REMOVED_STACK_AGE};
 
 use super::stack::StackUpdate;
-use super::{Admitted, Refusal, RefusalKind};
+use super::{Admitted, Refusal, RefusalKind, project_networks};
 use crate::stacks::{self, generated};
+use crate::state::stack_history::is_left_network;
 use crate::state::{Kind, State, user_of};
 use crate::txn::Action;
 
@@ -12,7 +13,8 @@ use crate::txn::Action;
 /// for each stack.
 ///
 /// # Errors
-/// [`Refusal`] if a stack has no objects, or if a service outside the stack uses one of its objects.
+/// [`Refusal`] if a stack has no objects, or if a service outside the stack uses one of its objects. A used network of a
+/// Compose project stays instead, unless the stack is purged.
 pub fn remove_stacks(state: &State, namespaces: &[String]) -> Result<Admitted, Refusal> {
     let mut admitted = take_down_stacks(state, namespaces, false, &[])?;
     for action in admitted.txn.actions.iter().rev() {
@@ -70,7 +72,8 @@ fn remove(
     let mut removed = Vec::new();
     for namespace in namespaces {
         let has_remains = state.stack(namespace).is_some() || state.stack_objects(namespace).next().is_some();
-        if !(state.has_stack(namespace) || purge && has_remains) {
+        let has_network = state.stack_objects(namespace).any(|own| is_left_network(&own));
+        if !(state.has_stack(namespace) || has_network || purge && has_remains) {
             let hint = match state.follow(false, namespace) {
                 Some(_) => ", but a commit may still deploy it: `rswarm stack unfollow` ends its following",
                 None => "",
@@ -121,8 +124,16 @@ fn remove(
             && kind != Kind::Service
             && let Some(user) = user_of(&change.scratch, &object)
         {
-            let user = format!("{user}, which is outside the stack");
-            return Err(Refusal::in_use(kind, object.name(), &user));
+            let name = object.name();
+            let Some(left) = project_networks::left_behind(state, &object).filter(|_| !purge) else {
+                let user = format!("{user}, which is outside the stack");
+                return Err(Refusal::in_use(kind, name, &user));
+            };
+            change.scratch.put(left);
+            change.changes.retain(|own| own.key != object.key());
+            change.warnings.push(format!(
+                "Network {name} stays, because it is still in use outside the stack"
+            ));
         }
     }
     let lost = super::route_sharing::lost_dependencies(state, &change.scratch);

@@ -60,8 +60,30 @@ impl Search {
     }
 }
 
+/// The part of a subnet from which the cluster chooses addresses.
+pub(super) fn range_of<'a>(network: &'a Network, subnet: &'a IpNet) -> &'a IpNet {
+    let mut ranges = network.spec.ranges.iter();
+    ranges.find(|range| subnet.contains(*range)).unwrap_or(subnet)
+}
+
+/// The first number and the count of the assignable addresses of a subnet that lie in `range`.
+fn assignable_in(subnet: &IpNet, range: &IpNet) -> (u128, u128) {
+    let number = |address: IpAddr| match address {
+        IpAddr::V4(address) => u128::from(u32::from(address)),
+        IpAddr::V6(address) => u128::from(address),
+    };
+    let (first, count) = check::assignable(subnet);
+    let start = first.max(number(range.network()));
+    let end = first
+        .saturating_add(count)
+        .min(number(range.broadcast()).saturating_add(1));
+    (start, end.saturating_sub(start))
+}
+
 /// Finds a free address in the first subnet of a network that has one. An address that was released a short time ago is the last
 /// choice. `promised` has addresses that are not free, although the state does not know them yet.
+///
+/// Full ranges overflow into their subnets, because a service needs more addresses than a container of Docker.
 pub(super) fn free_address(
     state: &State,
     network: &Network,
@@ -70,9 +92,25 @@ pub(super) fn free_address(
     promised: &[IpAddr],
 ) -> Option<IpAddr> {
     let subnets = network.subnets.iter().filter(|s| Family::of_subnet(s) == family);
+    let ranges = subnets.clone().map(|s| assignable_in(s, range_of(network, s)));
+    let whole = subnets
+        .filter(|_| !network.spec.ranges.is_empty())
+        .map(check::assignable);
+    free_among(state, network, family, search, promised, ranges)
+        .or_else(|| free_among(state, network, family, search, promised, whole))
+}
+
+/// As [`free_address`], in `spans` that each have a first number and a count.
+fn free_among(
+    state: &State,
+    network: &Network,
+    family: Family,
+    search: Search,
+    promised: &[IpAddr],
+    spans: impl Iterator<Item = (u128, u128)>,
+) -> Option<IpAddr> {
     let (rest, mut resting) = (reuse_after(state), None);
-    for subnet in subnets {
-        let (first, count) = check::assignable(subnet);
+    for (first, count) in spans {
         // The loop ends at most one step after all held and recently released addresses.
         for step in 0..count {
             let Some(address) = address(family, first + search.place(step, count)) else {
@@ -258,6 +296,26 @@ mod tests {
     fn an_inner_search_tries_each_address_once_and_the_lowest_last() {
         let places = Vec::from_iter((0..8).map(|step| Search::Inner(1).place(step, 8)));
         assert_eq!(places, [5, 6, 7, 4, 3, 2, 1, 0]);
+    }
+
+    #[test]
+    fn a_range_is_used_up_before_the_rest_of_its_subnet() {
+        for (range, count) in [
+            ("10.0.0.0/32", 0),
+            ("10.0.0.0/30", 2),
+            ("10.0.0.8/30", 4),
+            ("10.0.0.252/30", 3),
+        ] {
+            let (state, mut network) = (State::new(), network(&["10.0.0.0/24"]));
+            let range: IpNet = range.parse().unwrap();
+            network.spec.ranges = vec![range];
+            let mut given = Vec::new();
+            for seed in 0..6 {
+                let next = free_address(&state, &network, Family::V4, Search::Inner(seed), &given).unwrap();
+                assert_eq!(range.contains(&next), seed < count, "{range}: {next}");
+                given.push(next);
+            }
+        }
     }
 
     #[test]

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use model::ServiceId;
 use model::assignment::{BalancerAssignment, IngressAssignment, IngressRemoval, ServiceAccess};
+use model::compose_names::ProjectContainer;
 use model::object::{Availability, Node, Service, Task};
 use model::spec::{LoginAddress, Route, RouteAuth, TaskPort};
 use model::task_state::DesiredState;
@@ -195,6 +196,11 @@ impl Routing {
             is_asleep: service.is_asleep,
             is_stopped: service.is_stopped,
             discovery: service.spec.discovery.clone(),
+            // A user can write any project into the labels of a container.
+            container_stems: (ProjectContainer::of_service(&service.spec).iter())
+                .filter(|own| Some(own.project) == stack_of_service(service))
+                .filter_map(ProjectContainer::name_stem)
+                .collect(),
             name_vips: service.endpoint.name_vips.clone(),
             prepared: prepared.into_iter().collect(),
             canary_weight: service.canary_split().and_then(|split| split.weight),

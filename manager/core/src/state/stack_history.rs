@@ -7,14 +7,15 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 
+use model::compose_names::LEFT_NETWORK_LABEL;
 use model::fields::EncodedSize;
 use model::job::JobStatus;
 use model::object::{
-    Key, Kind, Meta, Object, RevisionKind, RevisionOrigin, STACK_HISTORY_BYTES, STACK_REVISIONS_MAX, Service,
-    SourceRole, Stack, StackRevision,
+    Endpoint, Key, Kind, Meta, Object, RevisionKind, RevisionOrigin, STACK_HISTORY_BYTES,
+    STACK_REVISIONS_MAX, Service, SourceRole, Stack, StackRevision,
 };
-use model::spec::{RUNS_LABEL, Release, ServiceMode, ServiceSpec, StackSource};
-use model::{StackId, Timestamp};
+use model::spec::{Life, RUNS_LABEL, Release, ServiceMode, ServiceSpec, StackSource};
+use model::{Level, StackId, Timestamp};
 
 use super::occasion::Occasion;
 use super::{State, deploy_records, name_key, stored_steps};
@@ -26,6 +27,11 @@ const OBJECT_BYTES: u64 = 256;
 /// The id of the record of a stack. Two transactions that create the record thus write the same object.
 pub(super) fn id_of(name: &str) -> StackId {
     StackId(u128::from_be_bytes(name_key(Kind::Stack, name).1))
+}
+
+/// Whether an object is a network that has outlived its project.
+pub(crate) fn is_left_network(object: &Object) -> bool {
+    matches!(object, Object::Network(network) if network.spec.labels.contains_key(LEFT_NETWORK_LABEL))
 }
 
 impl State {
@@ -53,9 +59,10 @@ impl State {
         all.filter(move |object| object.stack() == Some(name))
     }
 
-    /// Whether a stack has a service, a network, or the current version of a secret or config.
+    /// Whether a stack has a service, a network that it has not left, or the current version of a secret or config.
     pub(crate) fn has_stack(&self, name: &str) -> bool {
-        self.stack_objects(name).any(|object| !object.is_earlier())
+        self.stack_objects(name)
+            .any(|object| !object.is_earlier() && !is_left_network(&object))
     }
 
     /// A copy of the record of a stack, or an empty record.
@@ -311,7 +318,7 @@ pub(super) fn remembering(state: &State, logged: &Stack, now: Timestamp) -> Stac
         let hooks = state.release(&logged.name).map_or(&[][..], |r| &r.deploy_hooks);
         last.before.clone_from(&begun.before);
         last.before
-            .extend(old.map(|object| without_status(object, hooks)));
+            .extend(old.map(|object| without_status(object, hooks, state.level())));
     }
     stack.history.splice(..0, earlier);
     stack.forget_before(stack.oldest);
@@ -320,7 +327,8 @@ pub(super) fn remembering(state: &State, logged: &Stack, now: Timestamp) -> Stac
 }
 
 /// Leaves out the rollout and the earlier specs of a service. A hook keeps its last run, which a rollback needs.
-fn without_status(object: Object, hooks: &[String]) -> Object {
+/// A service of a project keeps its virtual addresses, so that it can return to them.
+fn without_status(object: Object, hooks: &[String], level: Level) -> Object {
     let Object::Service(service) = &object else {
         return object;
     };
@@ -328,7 +336,12 @@ fn without_status(object: Object, hooks: &[String]) -> Object {
         .job
         .as_ref()
         .filter(|_| service.spec.labels.contains_key(RUNS_LABEL) || hooks.contains(&service.spec.name));
+    let mut endpoint = Endpoint::default();
+    if level >= Level::PROJECT_NETWORKS && service.spec.task.life() == Life::Compose {
+        endpoint.vips.clone_from(&service.endpoint.vips);
+    }
     Object::Service(Arc::new(Service {
+        endpoint,
         job: hook.map(|job| JobStatus {
             iteration: job.iteration,
             runs: Vec::from_iter(job.runs.last().cloned()),

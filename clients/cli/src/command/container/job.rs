@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use model::NodeId;
 use model::object::{Object, Task};
-use model::spec::{NetworkAttachment, ServiceSpec};
+use model::spec::ServiceSpec;
 use model::task_state::TaskState;
 use proto::control::{GetInfoRequest, RemoveRequest, WatchRequest};
 use proto::host::ContainerConfig;
@@ -41,9 +41,6 @@ pub(super) async fn run(
     how: Follow,
 ) -> Result<u8, Fail> {
     let spec = service_spec(config, node, how.detach)?;
-    for joined in &spec.task.networks {
-        check_attachable(client, joined).await?;
-    }
     let id = create(client, &spec, false).await?;
     follow(
         client,
@@ -133,20 +130,6 @@ pub(super) async fn this_node(client: &Client) -> Result<NodeId, Fail> {
     (info.node_id.parse()).map_err(|_| {
         Fail::new("this host is in no cluster: run `rswarm swarm init` or `rswarm swarm join` first")
     })
-}
-
-/// Checks that single containers may join a network.
-async fn check_attachable(client: &Client, joined: &NetworkAttachment) -> Result<(), Fail> {
-    let Object::Network(network) = client.get(Kind::Network, &joined.name).await? else {
-        return Err(Fail::new("the daemon answered another kind of object"));
-    };
-    if network.spec.attachable {
-        return Ok(());
-    }
-    Err(Fail::new(format!(
-        "network {} is not attachable: only services join it. Make one for both with `rswarm network create --attachable NAME`",
-        network.spec.name
-    )))
 }
 
 async fn remove(client: &Client, id: &str) -> Result<(), Fail> {
