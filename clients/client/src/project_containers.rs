@@ -285,6 +285,7 @@ impl NamedService {
             Change::Kill(_)
             | Change::Pause(_)
             | Change::Unpause(_)
+            | Change::Renew(_)
             | Change::Rename(_)
             | Change::Update(_) => return Ok(None),
         };

@@ -62,7 +62,7 @@ use crate::volumes::admission::protection;
 pub use attachment::{AttachRequest, attach_container, detach_container};
 pub use balancer::{BalancerChanges, new_default_certificate};
 pub use cluster::{ClusterChanges, ClusterRequest, EXPIRY_DEFAULT, init_cluster, update_cluster};
-pub use copied_files::{outdated_copies, switch_with_copies};
+pub use copied_files::{MountRenewal, outdated_copies, renewal_in_place, switch_with_copies};
 pub use docker_deploy::{join_docker_deploy, version_of_same_spec};
 pub use floating::end_floating_trial;
 pub use hook_jobs::{has_failed_hook, is_installed};
@@ -137,13 +137,23 @@ pub fn remove_unused(state: &State, kind: Kind, references: &[String]) -> Result
             balancer::check_removal(&scratch, &object)?;
         }
         if let Some(user) = user_of_object(&scratch, key) {
-            return Err(Refusal::in_use(kind, reference, &user));
+            let kept = replaced_config(&scratch, key).ok_or_else(|| Refusal::in_use(kind, reference, &user))?;
+            scratch.put(kept);
+        } else {
+            protection::check_secret_removal(&scratch, key)?;
+            scratch.delete(key);
         }
-        protection::check_secret_removal(&scratch, key)?;
-        scratch.delete(key);
         keys.push(key);
     }
     Ok(Admitted::new(scratch, keys))
+}
+
+/// A config that no present spec names, as an earlier version. Its name is free then, and old tasks and a rollback keep its content.
+fn replaced_config(state: &State, key: model::object::Key) -> Option<Object> {
+    let config = state.object(key).filter(|object| matches!(object, Object::Config(_)))?;
+    let mut named = state.services().flat_map(|s| crate::state::references(&s.spec.task));
+    let may_go = state.level() >= model::Level::DOCKER_MODEL && !named.any(|used| used == key);
+    crate::stacks::as_earlier(config).filter(|_| may_go)
 }
 
 #[cfg(test)]

@@ -143,13 +143,24 @@ fn docker_renews_copies(bed: &Bed, socket: &Path, folder: &Path) -> Outcome {
     )?;
 
     // The stack also stores this file as one of its texts.
-    let with_env = PROJECT
-        .replace("    secrets: [key]\n", "")
-        .replace("'data:/data'", "'data:/data', './.env:/run/secrets/key:ro'");
+    let with_env = PROJECT.replace("    secrets: [key]\n", "").replace(
+        "'data:/data'",
+        "'data:/data', './.env:/run/secrets/key:ro', './conf:/conf:ro'",
+    );
+    fs::create_dir(folder.join("conf"))?;
+    fs::write(folder.join("conf/edited"), "1")?;
+    fs::write(folder.join("conf/removed"), "2")?;
     fs::write(folder.join("compose.yaml"), with_env)?;
     fs::write(folder.join("key"), "unused")?;
     fs::write(folder.join(".env"), "A=1")?;
     typed(bed, 1, folder, "up -d db", 0)?;
     fs::write(folder.join(".env"), "A=2")?;
-    restart("204 No Content", "A=2")
+    restart("204 No Content", "A=2")?;
+
+    fs::write(folder.join(".env"), "A=3")?;
+    fs::write(folder.join("conf/edited"), "4")?;
+    fs::rename(folder.join("conf/removed"), folder.join("conf/new"))?;
+    let read = bed.ok(1, "exec postgres cat /run/secrets/key /conf/edited /conf/new")?;
+    contains(&read, "A=342")?;
+    typed(bed, 1, folder, "compose exec db cat /conf/removed", 1).map(drop)
 }

@@ -1,4 +1,4 @@
-//! Renews the copies of the files that Compose would mount, when their service starts or restarts.
+//! Renews the copies of the files that Compose would mount, when their service starts or restarts, and in running containers.
 //!
 //! As with a mount, only the folder from which the stack was deployed counts, and only the paths that the service has.
 
@@ -7,12 +7,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use model::ids::IdSource;
-use model::object::{Key, ObjectKind, Service};
+use model::object::{Key, ObjectKind, RevisionKind, Service, SourceRole, Stack, UpdateState};
 use model::spec::{
     ConfigRef, ConfigSpec, ContainerSpec, FILE_PATH_LABEL, FileTarget, Labels, MountKind, PROJECT_FILE_LABEL,
-    SecretRef, SecretSpec, StackOrigin, StackSource, StackSpec, is_copied_file,
+    SecretRef, SecretSpec, ServiceSpec, StackOrigin, StackSource, StackSpec, TaskSpec, is_copied_file,
 };
-use model::{ConfigId, SecretId, Timestamp};
+use model::{ConfigId, SecretId, TaskId, Timestamp};
 
 use super::switch::{Switch, SwitchedServices, decide};
 use super::{Admitted, Refusal, owner, secrets_and_configs, validate};
@@ -238,6 +238,170 @@ pub fn outdated_copies(state: &State, service: &Service, project: &StackSpec) ->
     ))
 }
 
+/// Whether two specs differ at most in restarts, and in what their copied mounts contain.
+fn differ_only_in_copies(state: &State, was: &TaskSpec, is: &TaskSpec) -> bool {
+    let bare = |spec: &TaskSpec| {
+        let (mut spec, mut mounts) = (spec.clone(), BTreeSet::new());
+        spec.force_update = 0;
+        for (place, container) in spec.containers_mut().enumerate() {
+            let whole = container.clone();
+            // An earlier version may be gone. That of the same name has the same path.
+            let mut stays = |key: Key, kind: Kind, name: &str, at: PathBuf| {
+                let file = state
+                    .object(key)
+                    .or_else(|| state.object(state.named(kind, name)?));
+                let Some(file) = file else {
+                    return false;
+                };
+                let path = file.heading().and_then(|own| {
+                    own.labels
+                        .get(PROJECT_FILE_LABEL)
+                        .or(own.labels.get(FILE_PATH_LABEL))
+                });
+                mounts.extend(path.map(|path| (place, mount_of(&whole, path, &at))));
+                path.is_none()
+            };
+            container.secrets.retain(|file| {
+                !file.variable.is_empty()
+                    || stays(Key::Secret(file.id), Kind::Secret, &file.name, secret_path(file))
+            });
+            container
+                .configs
+                .retain(|file| stays(Key::Config(file.id), Kind::Config, &file.name, config_path(file)));
+        }
+        (spec, mounts)
+    };
+    let (was, is) = (bare(was), bare(is));
+    was.0.runs_like(&is.0) && was.1 == is.1
+}
+
+/// For a deploy that starts nothing: an edited file is no reason to stop a service, so it keeps its copies until its next start.
+pub(super) fn keep_in_running(state: &State, spec: &mut ServiceSpec, now: Timestamp) {
+    let old = state
+        .named(Kind::Service, &spec.name)
+        .and_then(|key| Service::of(state.object(key)?));
+    let Some(old) = old.filter(|old| state.tasks_of_service(old.id).any(|task| task.is_live())) else {
+        return;
+    };
+    let mut trial = Scratch::new(state);
+    if super::service::change(&mut trial, old.id, spec.clone(), now, &mut Vec::new()).is_ok()
+        && trial
+            .service(old.id)
+            .is_some_and(|new| differ_only_in_copies(state, &old.spec.task, &new.spec.task))
+    {
+        for (new, kept) in spec.task.containers_mut().zip(old.spec.task.containers()) {
+            new.secrets.clone_from(&kept.secrets);
+            new.configs.clone_from(&kept.configs);
+        }
+    }
+}
+
+/// Whether a service runs what an administrator has deployed on a node. Another user's program must not get later files.
+fn runs_as_trusted(state: &State, stack: &Stack, service: &Service) -> bool {
+    let key = Key::Service(service.id);
+    let deploy = stack
+        .history
+        .iter()
+        .rfind(|r| r.source_role != SourceRole::Bypassed || (r.source.is_some() && r.changed.contains(&key)));
+    deploy
+        .filter(|r| {
+            stack
+                .source_at(r.number)
+                .is_some_and(|own| own.trusted_owner.is_some() && !own.is_edited)
+        })
+        .and_then(|r| Service::of(crate::stacks::objects_at(state, stack, r.number).remove(&key)?))
+        .is_some_and(|was| differ_only_in_copies(state, &was.spec.task, &service.spec.task))
+}
+
+/// The service as it was before its last change, if that was a rollback.
+fn before_rollback(stack: &Stack, service: &Service) -> Option<Arc<Service>> {
+    let key = Key::Service(service.id);
+    let (number, was) = stack.history.iter().rev().find_map(|r| {
+        let was = Service::of(r.before.iter().find(|own| own.key() == key)?.clone())?;
+        (was.spec.task != service.spec.task).then_some((r.number, was))
+    })?;
+    let of_stack = stack.results.iter().any(|own| {
+        own.revision == number && matches!(own.kind, RevisionKind::Rollback | RevisionKind::WayBack)
+    });
+    let of_service = service.update.as_ref().is_some_and(|own| {
+        matches!(
+            own.state,
+            UpdateState::RollbackStarted | UpdateState::RollbackPaused | UpdateState::RollbackCompleted
+        )
+    });
+    (of_stack || of_service).then_some(was)
+}
+
+/// The present files of one mount of a running container.
+pub struct MountRenewal<'a> {
+    /// The folder in the container that has only these files; absent: no file is added or removed.
+    pub folder: Option<PathBuf>,
+    /// The path in the container, the owner and the content of each file.
+    pub files: Vec<(PathBuf, &'a FileTarget, &'a [u8])>,
+}
+
+/// The files of `project` that a running container gets: all of its copies, or none, so that a key fits its certificate. Those that equal
+/// the stored ones are among them, because an edit may have been undone.
+pub fn renewal_in_place<'a>(
+    state: &'a State,
+    service: &'a Service,
+    task: TaskId,
+    container: &str,
+    project: &'a StackSpec,
+) -> Option<Vec<MountRenewal<'a>>> {
+    let task = state.tasks_of_service(service.id).find(|own| own.id == task)?;
+    let companion = task.companion_called(container).unwrap_or_default();
+    let stack = state.stack(&project.namespace)?;
+    if !service.is_current(task)
+        || !is_at_origin(state, service, project)
+        || !runs_as_trusted(state, stack, service)
+    {
+        return None;
+    }
+    let mut containers = service.spec.task.named_containers().enumerate();
+    let (place, (_, spec, _)) =
+        containers.find(|(place, (name, ..))| *name == companion || (*place == 0 && companion.is_empty()))?;
+    let targets = spec
+        .secrets
+        .iter()
+        .filter(|file| file.variable.is_empty())
+        .map(secret_path);
+    let targets = targets.chain(spec.configs.iter().map(config_path));
+    let targets = Vec::from_iter(targets.chain(spec.mounts.iter().map(|own| PathBuf::from(&own.target))));
+    let undone = before_rollback(stack, service);
+    let rejected = undone.as_ref().map(|was| compare(state, was, project));
+    let mut renewals = Vec::new();
+    for (key, mount) in compare(state, service, project) {
+        let is_template = mount.deployed.values().any(|(_, content)| match content {
+            CopyContent::Secret(file) => file.is_template,
+            CopyContent::Config(file) => file.is_template,
+        });
+        if key.0 != place || is_template {
+            continue;
+        }
+        let is_rejected = rejected
+            .as_ref()
+            .is_some_and(|all| !all.get(&key).is_some_and(CopiedMount::is_outdated));
+        if mount.on_disk.is_empty() || (is_rejected && mount.is_outdated()) {
+            return None;
+        }
+        let (_, _, target) = key;
+        let mut inside = targets
+            .iter()
+            .filter(|at| **at != target && at.starts_with(&target));
+        let is_folder =
+            !mount.deployed.contains_key(&target) && inside.all(|at| mount.deployed.contains_key(at));
+        let files = mount.on_disk.into_iter();
+        renewals.push(MountRenewal {
+            folder: is_folder.then_some(target),
+            files: files
+                .map(|(at, (access, content))| (at, access, content.parts().3))
+                .collect(),
+        });
+    }
+    Some(renewals)
+}
+
 /// As [`super::switch_services`]. The services that get new tasks also get new copies from `project`, or a warning. A caller that cannot
 /// read the project gives an empty one. `timeout` replaces the grace periods of the tasks that end.
 ///
@@ -422,6 +586,65 @@ mod tests {
             services: vec![web],
             configs,
             ..StackSpec::default()
+        }
+    }
+
+    fn deploy(sim: &mut Sim, stack: StackSpec) {
+        let made = deploy_stack(&sim.state, stack, false, sim.now, &mut sim.ids);
+        sim.admit(made);
+        sim.run(30);
+    }
+
+    #[test]
+    fn create_stops_no_service_for_an_edited_file() {
+        for (image, source, runs) in [
+            ("v1", "conf", true),
+            ("v2", "conf", false),
+            ("v1", "other", false),
+        ] {
+            let (mut sim, mut edited) = (Sim::new(2), project("/st", image, source, "a=3 c=4"));
+            sim.write_at(Level::STOPPED);
+            deploy(&mut sim, project("/st", "v1", "conf", "a=1 b=2"));
+            let first = sim.running()[0].id;
+            edited.starts.get_or_insert_default().stops_changed = true;
+            deploy(&mut sim, edited);
+            assert_eq!(
+                sim.running().first().map(|task| task.id),
+                runs.then_some(first),
+                "{image} {source}"
+            );
+        }
+    }
+
+    #[test]
+    fn only_the_container_of_an_administrator_gets_files_from_its_folder() {
+        for row @ (trusted_owner, image, folder, files, wanted) in [
+            (Some(0), "v1", "/st", "a=3 c=4", "34"),
+            (Some(0), "v1", "/st", "a=1 b=2", "12"),
+            (Some(0), "v1", "/st", "", ""),
+            (Some(0), "v1", "/clone", "a=3", ""),
+            (Some(0), "v2", "/st", "a=3", ""),
+            (None, "v1", "/st", "a=3", ""),
+        ] {
+            let (mut sim, mut first) = (Sim::new(2), project("/st", "v1", "conf", "a=1 b=2"));
+            Arc::make_mut(first.source.as_mut().unwrap()).trusted_owner = trusted_owner;
+            deploy(&mut sim, first);
+            let mut by_hand = project("/st", image, "conf", "a=1 b=2");
+            by_hand.source = None;
+            deploy(&mut sim, by_hand);
+            let (container, sent) = (
+                sim.running()[0].runtime_id(),
+                project(folder, "v1", "conf", files),
+            );
+            let service = sim.state.services().next().unwrap();
+            let mounts = renewal_in_place(&sim.state, service, task, "", &sent).unwrap_or_default();
+            let found = Vec::from_iter(mounts.iter().flat_map(|own| &own.files).map(|file| file.2));
+            assert_eq!(found.concat(), wanted.as_bytes(), "{row:?}");
+            assert!(
+                mounts
+                    .iter()
+                    .all(|own| own.folder.as_deref() == Some(Path::new("/conf")))
+            );
         }
     }
 

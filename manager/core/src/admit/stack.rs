@@ -387,7 +387,10 @@ impl<'a> StackUpdate<'a> {
         let given: BTreeSet<String> = services.iter().map(|spec| spec.name.clone()).collect();
         let networks = services.iter().flat_map(|spec| &spec.task.networks);
         self.scratch.fixed_addresses = networks.flat_map(check::fixed_addresses).collect();
-        for spec in services {
+        for mut spec in services {
+            if starts.stops_changed && !self.again.contains_key(&spec.name) {
+                super::copied_files::keep_in_running(&self.scratch, &mut spec, now);
+            }
             let ports = spec.endpoint.ports.clone();
             let deployed = self.deploy_service(spec, now, ids);
             deployed.map_err(|refusal| {

@@ -1,20 +1,43 @@
 //! Opens the folder of a stack's last deploy, with the options, texts and variables of that deploy.
 
 use std::collections::BTreeMap;
+use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
 
 use deploy::{Files, FolderEntry, ProjectNode, ReadError};
 use model::spec::{Reading, StackOrigin, StackSource};
 
-use super::machine::{Disk, Machine};
+use super::machine::{Disk, Machine, read_error};
 use super::project::ProjectOptions;
 use crate::stack::frontend::StackError;
 
 /// The disk without the streams that a deploy may have read. Their paths would now mean the streams of this process.
-#[derive(Default)]
 pub(crate) struct LastingFiles {
     /// The compose and env files as they were deployed. They hide those on the disk.
     texts: BTreeMap<PathBuf, String>,
+    folder: PathBuf,
+}
+
+impl LastingFiles {
+    pub(crate) fn of(folder: &str) -> Self {
+        Self {
+            texts: BTreeMap::new(),
+            folder: folder.into(),
+        }
+    }
+
+    /// Root reads for the owner of the folder, so no link may lead out of it. The check is of the open file, which nobody can swap.
+    fn read_inside(&self, path: &str, max: usize) -> Result<Vec<u8>, ReadError> {
+        let file = std::fs::File::open(path).map_err(read_error)?;
+        let opened = format!("/proc/self/fd/{}", file.as_raw_fd());
+        let real = std::fs::read_link(&opened).map_err(read_error)?;
+        if !real.starts_with(self.folder.canonicalize().map_err(read_error)?) {
+            return Err(ReadError::Other(
+                "a link leads out of the project: run `rswarm compose restart` in its folder".into(),
+            ));
+        }
+        Disk.read(&opened, max)
+    }
 }
 
 impl Files for LastingFiles {
@@ -30,6 +53,12 @@ impl Files for LastingFiles {
                 .any(|own| Path::new(path).starts_with(own))
         {
             return Err(ReadError::Other("a stream cannot be read again".into()));
+        }
+        if Path::new(path)
+            .strip_prefix(&self.folder)
+            .is_ok_and(|inner| !inner.starts_with(".."))
+        {
+            return self.read_inside(path, max);
         }
         Disk.read(path, max)
     }
@@ -80,6 +109,7 @@ pub(crate) fn open(
         vars: omitted.chain(source.variables.clone()).collect(),
         files: Box::new(LastingFiles {
             texts: texts.collect(),
+            folder: folder.into(),
         }),
         renderer: None,
     };
@@ -123,6 +153,6 @@ mod tests {
                 "{source:?}"
             );
         }
-        assert!(LastingFiles::default().read("/dev/stdin", 1).is_err());
+        assert!(LastingFiles::of("/").read("/dev/stdin", 1).is_err());
     }
 }

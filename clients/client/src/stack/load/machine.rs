@@ -101,7 +101,7 @@ impl Machine {
 /// The files of this machine.
 pub struct Disk;
 
-fn read_error(error: io::Error) -> ReadError {
+pub(super) fn read_error(error: io::Error) -> ReadError {
     match error.kind() {
         ErrorKind::NotFound => ReadError::Missing,
         ErrorKind::IsADirectory => ReadError::IsFolder,
