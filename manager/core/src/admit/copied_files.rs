@@ -632,10 +632,7 @@ mod tests {
             let mut by_hand = project("/st", image, "conf", "a=1 b=2");
             by_hand.source = None;
             deploy(&mut sim, by_hand);
-            let (container, sent) = (
-                sim.running()[0].runtime_id(),
-                project(folder, "v1", "conf", files),
-            );
+            let (task, sent) = (sim.running()[0].id, project(folder, "v1", "conf", files));
             let service = sim.state.services().next().unwrap();
             let mounts = renewal_in_place(&sim.state, service, task, "", &sent).unwrap_or_default();
             let found = Vec::from_iter(mounts.iter().flat_map(|own| &own.files).map(|file| file.2));
