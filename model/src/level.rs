@@ -181,6 +181,9 @@ impl Level {
     pub const LARGE_SERVICES: Self = Self(8);
     /// Lowest level at which projects share networks, and keep ranges and earlier addresses. An older manager would ignore them.
     pub const PROJECT_NETWORKS: Self = Self(8);
+    /// Lowest level at which a spec knows what its client has left out, a task takes a new placement, and a replaced config can be
+    /// removed during the rollout. An older manager would lose the first.
+    pub const DOCKER_MODEL: Self = Self(8);
     /// The highest level that this build knows. The lower ones are released, and therefore closed.
     pub const OURS: Self = Self(8);
 

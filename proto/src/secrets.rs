@@ -167,7 +167,7 @@ macro_rules! classify_oneof {
 }
 
 classify! {
-    types::ServiceSpec { name, labels, task, mode, update, rollback, endpoint, autoscale, rebalance_on_join, schedule, routes, logins, allow_from, discovery, slots, is_confined, renews_image, exposed_ports }
+    types::ServiceSpec { name, labels, task, mode, update, rollback, endpoint, autoscale, rebalance_on_join, schedule, routes, logins, allow_from, discovery, slots, is_confined, renews_image, unsent, exposed_ports }
     types::Discovery { namespace, names, reach, allow_stacks }
     types::DiscoveryName { name, mode, task_names, slot, own_address, ports }
     types::DiscoveryPort { name, protocol, port, target }

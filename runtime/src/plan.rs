@@ -70,6 +70,9 @@ pub(crate) struct RootfsPlan {
     pub(crate) work: PathBuf,
     pub(crate) mounts: Vec<MountConfig>,
     pub(crate) files: Vec<FileMount>,
+    /// The ID that Docker's API shows; empty: none.
+    #[serde(default)]
+    pub(crate) docker_id: String,
     pub(crate) read_only: bool,
     pub(crate) masked: Vec<String>,
     pub(crate) read_only_paths: Vec<String>,
@@ -317,6 +320,7 @@ fn rootfs(
         work: dir.join("work"),
         mounts: in_order(&config.mounts),
         files: config.files.clone(),
+        docker_id: config.docker_id.clone(),
         read_only: config.read_only,
         masked,
         read_only_paths: hidden(READ_ONLY),

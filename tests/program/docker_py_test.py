@@ -1794,7 +1794,7 @@ class Services(Case):
         job.reload()
         # The docker command waits for tasks of this iteration.
         self.assertEqual(task["JobIteration"], job.attrs["JobStatus"]["JobIteration"])
-        self.assertEqual(task["Slot"], 0)
+        self.assertNotIn("Slot", task)  # Docker leaves out the slot 0.
         self.assertIn(job.id, [s.id for s in self.docker.services.list(filters={"mode": "replicated-job"})])
 
     def test_an_inspection_of_a_task_shows_its_volumes_and_filled_templates(self):

@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 
 use model::TaskId;
 
+/// The empty label by which Docker's tools know the container of a task.
+pub(crate) const TASK_MARK: &str = "com.docker.swarm.task";
 /// ID of the container's task.
 pub(crate) const TASK_LABEL: &str = "com.docker.swarm.task.id";
 /// Name of the container in its task. Only in a task that has companions, or a name for its first container.

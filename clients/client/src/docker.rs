@@ -1,5 +1,5 @@
 //! Objects of the cluster in the JSON form of the Docker Engine API: their specs from [`crate::spec`], and their state, which no request
-//! contains.
+//! contains. The commands of rswarm show them with all defaults; the API leaves out what was not set.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -19,8 +19,6 @@ use crate::spec::endpoint::{self, shown_ports};
 use crate::spec::form::to_json;
 use crate::spec::resources::shown_generic;
 use crate::spec::{self, file};
-
-mod empty_fields;
 
 pub use crate::spec::network::host_subnets;
 pub use crate::spec::rollout::{failure_action, leave_out_defaults, order};
@@ -89,23 +87,18 @@ pub fn spec(s: &ServiceSpec) -> Value {
     without_nulls(to_json(&spec::service::shown(s)))
 }
 
-/// The spec of a service as a part of the service, where Docker shows no empty fields.
-fn shown_spec(s: &ServiceSpec) -> Value {
-    let mut shown = spec(s);
-    empty_fields::leave_out(&mut shown["TaskTemplate"]);
-    shown
+/// As in Docker, both specs are equal after an update that changed nothing. Updaters such as Shepherd compare them.
+pub(crate) fn previous_spec(s: &Service) -> Option<&ServiceSpec> {
+    if s.repeated_version == s.spec_version {
+        Some(&*s.spec)
+    } else {
+        s.previous_spec.as_deref()
+    }
 }
 
 /// A service. Its virtual addresses have the prefix lengths of these networks.
 pub fn service(s: &Service, networks: &[Arc<Network>]) -> Value {
-    // As in Docker, both specs are equal after an update that changed nothing. Updaters such as Shepherd compare them.
-    let is_repeated = s.repeated_version == s.spec_version;
-    let previous = if is_repeated {
-        Some(&s.spec)
-    } else {
-        s.previous_spec.as_ref()
-    };
-    let previous = previous.map(|previous| shown_spec(previous));
+    let previous = previous_spec(s).map(spec);
     let shown = json!({
         "UpdateStatus": s.update.as_ref().map(|u| json!({
             "State": u.state.as_str(), "StartedAt": u.started_at.rfc3339(),
@@ -125,7 +118,7 @@ pub fn service(s: &Service, networks: &[Arc<Network>]) -> Value {
     });
     with(
         object(s.id.to_string(), s.meta, without_nulls(shown)),
-        [("Spec", shown_spec(&s.spec))]
+        [("Spec", spec(&s.spec))]
             .into_iter()
             .chain(previous.map(|previous| ("PreviousSpec", previous))),
     )
@@ -187,8 +180,7 @@ pub fn task(t: &Task, networks: &[Arc<Network>]) -> Value {
         "NetworksAttachments": attachments(t, networks),
         "AssignedGenericResources": shown_generic(&Amounts::new(), &t.granted),
     });
-    let mut spec = to_json(&spec::task::shown(&t.spec));
-    empty_fields::leave_out(&mut spec);
+    let spec = to_json(&spec::task::shown(&t.spec));
     without_nulls(object(t.id.to_string(), t.meta, with(shown, [("Spec", spec)])))
 }
 

@@ -11,6 +11,7 @@ mod https;
 pub mod api_version;
 pub mod container_json;
 pub mod docker;
+pub mod docker_answer;
 pub mod event_json;
 pub mod spec;
 pub mod zero_value;

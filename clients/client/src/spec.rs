@@ -17,6 +17,7 @@ mod mount;
 mod names;
 pub(crate) mod network;
 pub(crate) mod node;
+pub(crate) mod optional_parts;
 pub(crate) mod resources;
 pub(crate) mod rollout;
 mod route;

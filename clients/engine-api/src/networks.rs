@@ -23,6 +23,7 @@ use select::networks::predefined_id;
 mod local;
 mod members;
 mod membership;
+mod of_worker;
 
 /// The endpoints of this module.
 pub(crate) fn routes() -> Router {
@@ -104,7 +105,7 @@ async fn list(Extension(daemon): Extension<Daemon>, params: Params) -> Result<Js
     let filters = params.filters()?;
     let of_host = local::list(&daemon, filters.clone()).await?;
     let mut all: Vec<_> = of_host.iter().map(local::shown).collect();
-    match daemon.list_wire(Kind::Network, filters).await {
+    match daemon.list_wire(Kind::Network, filters.clone()).await {
         Ok(objects) => {
             for object in objects {
                 if let Object::Network(network) = object.try_into()? {
@@ -112,7 +113,12 @@ async fn list(Extension(daemon): Extension<Daemon>, params: Params) -> Result<Js
                 }
             }
         }
-        Err(error) if error.status == StatusCode::SERVICE_UNAVAILABLE => {}
+        Err(error) if error.status == StatusCode::SERVICE_UNAVAILABLE => {
+            let mut joined = of_worker::list(&daemon).await?;
+            select::networks::keep(&mut joined, &filters)
+                .map_err(|why| ApiError::bad_request(why.to_string()))?;
+            all.extend(joined.iter().map(local::shown));
+        }
         Err(error) => return Err(error),
     }
     Ok(Json(all.into()))
@@ -133,7 +139,15 @@ async fn inspect(
     Path(id): Path,
     params: Params,
 ) -> Result<Json<Value>, ApiError> {
-    let (mut shown, id, name) = match find(&daemon, &id, params.text("scope")).await? {
+    let found = match find(&daemon, &id, params.text("scope")).await {
+        Err(error)
+            if error.status == StatusCode::NOT_FOUND && matches!(params.text("scope"), "" | "swarm") =>
+        {
+            Found::OfHost(Box::new(of_worker::find(&daemon, &id).await?.ok_or(error)?))
+        }
+        found => found?,
+    };
+    let (mut shown, id, name) = match found {
         Found::OfHost(network) => {
             let shown = local::shown(&network);
             (

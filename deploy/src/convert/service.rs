@@ -98,6 +98,7 @@ pub(super) fn service<'a>(service: &'a ComposeService, stack: &mut StackContext<
         slots: deploy.slots.clone(),
         is_confined: false,
         renews_image: false,
+        unsent: model::spec::UnsentParts::default(),
     }
 }
 

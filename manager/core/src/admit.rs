@@ -137,7 +137,8 @@ pub fn remove_unused(state: &State, kind: Kind, references: &[String]) -> Result
             balancer::check_removal(&scratch, &object)?;
         }
         if let Some(user) = user_of_object(&scratch, key) {
-            let kept = replaced_config(&scratch, key).ok_or_else(|| Refusal::in_use(kind, reference, &user))?;
+            let kept =
+                replaced_config(&scratch, key).ok_or_else(|| Refusal::in_use(kind, reference, &user))?;
             scratch.put(kept);
         } else {
             protection::check_secret_removal(&scratch, key)?;
@@ -150,8 +151,12 @@ pub fn remove_unused(state: &State, kind: Kind, references: &[String]) -> Result
 
 /// A config that no present spec names, as an earlier version. Its name is free then, and old tasks and a rollback keep its content.
 fn replaced_config(state: &State, key: model::object::Key) -> Option<Object> {
-    let config = state.object(key).filter(|object| matches!(object, Object::Config(_)))?;
-    let mut named = state.services().flat_map(|s| crate::state::references(&s.spec.task));
+    let config = state
+        .object(key)
+        .filter(|object| matches!(object, Object::Config(_)))?;
+    let mut named = state
+        .services()
+        .flat_map(|s| crate::state::references(&s.spec.task));
     let may_go = state.level() >= model::Level::DOCKER_MODEL && !named.any(|used| used == key);
     crate::stacks::as_earlier(config).filter(|_| may_go)
 }

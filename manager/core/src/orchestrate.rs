@@ -9,6 +9,7 @@ mod kept_files;
 mod leave;
 mod lost;
 mod moves;
+mod new_placement;
 mod next_spec;
 mod node;
 mod pace;
@@ -85,6 +86,7 @@ fn drive(scratch: &mut Scratch, id: ServiceId, now: Timestamp, ids: &mut dyn IdS
         None => {}
     }
     start_rules::hand_down(scratch, &service);
+    new_placement::hand_down(scratch, &service);
     // These have no tasks for routes, but may define logins.
     if (service.is_stopped || service.spec.mode.is_job())
         && let Some(at) = route_handover::drive(scratch, id, now)

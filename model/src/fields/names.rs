@@ -99,11 +99,22 @@ macro_rules! lists {
     )*};
 }
 
+/// This is no setting, so no list of changes names it.
+impl Flatten for crate::spec::UnsentParts {
+    fn flatten(&self, _: &str, _: &mut Fields) {}
+}
+
+impl EncodedSize for crate::spec::UnsentParts {
+    fn encoded_size(&self) -> usize {
+        self.0.encoded_size()
+    }
+}
+
 structs! {
     ServiceSpec {
         name, labels: "deploy.labels", task: "", mode with replicas, update: "update_config", rollback: "rollback_config", endpoint: "",
         schedule, autoscale, rebalance, routes, logins, allow_from with allowed, discovery: "", slots: "",
-        is_confined: "under_policy", renews_image: "renews_image", exposed_ports: "expose"
+        is_confined: "under_policy", renews_image: "renews_image", unsent, exposed_ports: "expose"
     }
     TaskSpec {
         container: "", resources, restart: "restart_policy", placement, networks, host_network, no_network, available_at_start,

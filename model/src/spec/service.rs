@@ -56,6 +56,19 @@ pub struct ServiceSpec {
     /// Whether a forced update resolves the name of the image again: a client of Docker has named a local build, or the file has the pull
     /// policy `always`. It is set only together with a new image.
     pub renews_image: bool,
+    /// What a client of Docker has left out of its request. Empty below [`crate::Level::DOCKER_MODEL`].
+    pub unsent: UnsentParts,
+}
+
+/// The optional parts of Docker's JSON that a request did not have, one bit for each. Docker's API does not show their defaults.
+/// They have no other effect, so all values are equal: they never make a spec a changed one.
+#[derive(Debug, Clone, Copy, Eq, Default)]
+pub struct UnsentParts(pub u32);
+
+impl PartialEq for UnsentParts {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
 }
 
 impl ServiceSpec {
@@ -249,6 +262,22 @@ impl TaskSpec {
     pub fn predefined_networks(&self) -> impl Iterator<Item = &'static str> + use<> {
         let host = self.host_network.then_some(HOST_NETWORK);
         host.into_iter().chain(self.no_network.then_some(NO_NETWORK))
+    }
+
+    /// This spec with the constraints, the preferences and the limit per node of `other`. As in Swarm, they say where a task runs, and
+    /// not what. `None` if they are the same, and for Compose services and pods, whose tools make new containers.
+    pub fn placed_like(&self, other: &Self) -> Option<Self> {
+        let placement = Placement {
+            constraints: other.placement.constraints.clone(),
+            spread: other.placement.spread.clone(),
+            max_replicas_per_node: other.placement.max_replicas_per_node,
+            ..self.placement.clone()
+        };
+        let is_of_swarm = other.life() == super::Life::Swarm && other.container_name.is_empty();
+        (is_of_swarm && placement != self.placement).then(|| Self {
+            placement,
+            ..self.clone()
+        })
     }
 
     /// Whether two specs give the same containers. The standbys and backups of volumes have no effect on a container, and neither

@@ -39,6 +39,15 @@ pub fn driver(network: &HostNetwork) -> &str {
     named.map_or("bridge", |spec| &spec.driver)
 }
 
+/// The scope of a network, in Docker's words.
+pub fn scope(network: &HostNetwork) -> &'static str {
+    if driver(network) == "overlay" {
+        "swarm"
+    } else {
+        "local"
+    }
+}
+
 fn is_predefined(network: &HostNetwork) -> bool {
     ["bridge", "host", "none"].contains(&name(network))
 }
@@ -63,7 +72,7 @@ fn test(filter: &Filter) -> Result<Test<HostNetwork>, FilterError> {
         }
         "driver" => Box::new(move |n| driver(n) == value),
         "label" => Box::new(move |n| n.spec.as_ref().is_some_and(|s| has_label(&s.labels, &value))),
-        "scope" => Box::new(move |_| value == "local"),
+        "scope" => Box::new(move |n| scope(n) == value),
         "type" => {
             one_of(filter, &["builtin", "custom"])?;
             Box::new(move |n| is_predefined(n) == (value == "builtin"))

@@ -22,10 +22,11 @@ checked_messages! {
         rebalance: rebalance_on_join
     }
     write {
+        unsent: s.unsent.0,
         discovery: (!s.discovery.is_empty()).then(|| (&s.discovery).into()),
         slots: (s.slots != m::SlotRules::default()).then(|| (&s.slots).into())
     }
-    read { discovery: s.discovery.unwrap_or_default().try_into()?, slots: s.slots.unwrap_or_default().try_into()? };
+    read { unsent: m::UnsentParts(s.unsent), discovery: s.discovery.unwrap_or_default().try_into()?, slots: s.slots.unwrap_or_default().try_into()? };
 
     d: m::Discovery, w::Discovery { namespace, names, reach, allow_stacks };
     n: m::DiscoveryName, w::DiscoveryName, in "names" { name, mode, task_names, slot, own_address, ports };

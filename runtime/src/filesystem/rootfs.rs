@@ -46,7 +46,7 @@ fn enter_from_empty(plan: &RootfsPlan, given: GivenMounts, namespace: OwnedFd) -
     for mount in &plan.mounts {
         place(root.as_fd(), &before_files(mount, plan), None)?;
     }
-    bind_files(root.as_fd(), store.as_fd(), &plan.files)?;
+    bind_files(root.as_fd(), store.as_fd(), plan)?;
     after_files(root.as_fd(), plan)?;
     mounted_list(root.as_fd())
 }
@@ -72,7 +72,7 @@ fn enter_from_host(plan: &RootfsPlan, given: GivenMounts) -> Step {
         // /dev/shm serves as a temporary mount point.
         let store = file_store()?;
         attach(store.as_fd(), folder_fd(root.as_fd(), "/dev/shm")?.as_fd(), "")?;
-        bind_files(root.as_fd(), store.as_fd(), &plan.files)?;
+        bind_files(root.as_fd(), store.as_fd(), plan)?;
         detach(resolve(root.as_fd(), "/dev/shm", false)?.as_fd())?;
     }
     after_files(root.as_fd(), plan)?;
@@ -367,9 +367,14 @@ fn file_store() -> Result<OwnedFd, String> {
 
 /// Creates files with given content, such as configs and secrets, and mounts each file at its own path in a container. The file
 /// system `store` must be attached, because only then its files can be bound.
-fn bind_files(root: BorrowedFd<'_>, store: BorrowedFd<'_>, files: &[FileMount]) -> Step {
-    for (number, file) in files.iter().enumerate() {
-        let name = number.to_string();
+fn bind_files(root: BorrowedFd<'_>, store: BorrowedFd<'_>, plan: &RootfsPlan) -> Step {
+    let hostname = plan.files.iter().position(|file| file.target == "/etc/hostname");
+    for (number, file) in plan.files.iter().enumerate() {
+        let name = if hostname == Some(number) && !plan.docker_id.is_empty() {
+            hostname_path(store, &plan.docker_id).map_err(at("create the folder for /etc/hostname"))?
+        } else {
+            number.to_string()
+        };
         write_file(store, &name, file).map_err(at(format!("write {}", file.target)))?;
         let tree = clone_tree(store, &name, false).map_err(at(format!("mount {}", file.target)))?;
         if file.mode & 0o111 != 0 {
@@ -384,6 +389,15 @@ fn bind_files(root: BorrowedFd<'_>, store: BorrowedFd<'_>, files: &[FileMount]) 
         attach(tree.as_fd(), target.as_fd(), "").map_err(at(format!("mount {}", file.target)))?;
     }
     Ok(())
+}
+
+/// Prepares Docker's path for the source of `/etc/hostname`. Programs read the ID of their container from it in `/proc/self/mountinfo`.
+fn hostname_path(store: BorrowedFd<'_>, docker_id: &str) -> io::Result<String> {
+    let folder = format!("containers/{docker_id}");
+    for path in ["containers", folder.as_str()] {
+        rustix::fs::mkdirat(store, path, Mode::from(0o700))?;
+    }
+    Ok(format!("{folder}/hostname"))
 }
 
 fn write_file(store: BorrowedFd<'_>, name: &str, file: &FileMount) -> io::Result<()> {

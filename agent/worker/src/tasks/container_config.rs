@@ -28,7 +28,7 @@ use crate::cdi;
 use crate::clock::now;
 use crate::container_labels::{
     CONTAINER_LABEL, IMAGE_ID_LABEL, IMAGE_LABEL, LOG_DRIVER_LABEL, NAME_LABEL, NODE_LABEL, SERVICE_ID_LABEL,
-    SERVICE_LABEL, STOP_AFTER_LABEL, TASK_LABEL, is_of_swarm,
+    SERVICE_LABEL, STOP_AFTER_LABEL, TASK_LABEL, TASK_MARK, is_of_swarm,
 };
 use crate::log_delivery::{self, driver_label};
 use crate::volumes::{VolumeError, VolumeRecord, VolumeUse, Volumes};
@@ -216,6 +216,7 @@ fn labels(of: &Described, image: &Image, facts: &HostFacts<'_>) -> BTreeMap<Stri
             (SERVICE_LABEL, task.service_name.clone()),
             (SERVICE_ID_LABEL, task.service.to_string()),
             (NODE_LABEL, facts.node.to_string()),
+            (TASK_MARK, String::new()),
         ],
         Identity::Single { name, .. } => vec![(NAME_LABEL, name.clone())],
     };

@@ -196,10 +196,13 @@ impl<'de> Decoder<'de> {
     }
 }
 
-/// The member with this name. A name with the same spelling comes first.
+/// The member with this name. In Go the last of several spellings wins, but their order is lost here. So another spelling comes
+/// first: a client has added it to an object that it has read.
 fn member<'a>(members: &'a Map<String, Value>, name: &str) -> Option<(&'a String, &'a Value)> {
-    let other = || members.iter().find(|(key, _)| key.eq_ignore_ascii_case(name));
-    members.get_key_value(name).or_else(other)
+    let other = members
+        .iter()
+        .find(|(key, _)| key.eq_ignore_ascii_case(name) && *key != name);
+    other.or_else(|| members.get_key_value(name))
 }
 
 impl<'de> IntoDeserializer<'de, SpecError> for Decoder<'de> {

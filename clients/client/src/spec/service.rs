@@ -164,6 +164,7 @@ pub fn service(
             .unwrap_or_default(),
         is_confined: old.is_confined,
         renews_image: old.renews_image,
+        unsent: super::optional_parts::unsent(json),
     };
     keep_equal_parts(&mut spec, old);
     Ok(spec)

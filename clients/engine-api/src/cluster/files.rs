@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use crate::daemon::Daemon;
 use crate::error::ApiError;
 use crate::http::request::{JsonBody, Params, Path};
-use client::docker;
+use client::{docker, docker_answer};
 
 /// Values of the parameter `IS_SECRET` of the endpoints.
 pub(crate) const SECRETS: bool = true;
@@ -23,8 +23,8 @@ const fn kind(is_secret: bool) -> Kind {
 /// A secret or config in Docker's form.
 fn shown(object: types::Object) -> Result<Value, ApiError> {
     match object.try_into()? {
-        Object::Secret(secret) => Ok(docker::secret(&secret)),
-        Object::Config(config) => Ok(docker::config(&config)),
+        Object::Secret(secret) => Ok(docker_answer::object(docker::secret(&secret))),
+        Object::Config(config) => Ok(docker_answer::object(docker::config(&config))),
         _ => Err(ApiError::new(
             StatusCode::INTERNAL_SERVER_ERROR,
             "the daemon returned an object that is neither a secret nor a config",
@@ -51,7 +51,29 @@ pub(crate) async fn inspect<const IS_SECRET: bool>(
     Extension(daemon): Extension<Daemon>,
     Path(id): Path,
 ) -> Result<Json<Value>, ApiError> {
-    Ok(Json(shown(daemon.get_wire(kind(IS_SECRET), &id).await?)?))
+    let found = daemon.get_wire(kind(IS_SECRET), &id).await?;
+    if let Object::Config(config) = Object::try_from(found.clone())?
+        && config.is_earlier
+        && !is_named(&daemon, config.id).await?
+    {
+        return Err(ApiError::new(
+            StatusCode::NOT_FOUND,
+            format!("config {id} not found"),
+        ));
+    }
+    Ok(Json(shown(found)?))
+}
+
+/// Whether the present spec of a service has a config. Otherwise an earlier version counts as removed.
+async fn is_named(daemon: &Daemon, config: model::ConfigId) -> Result<bool, ApiError> {
+    for object in daemon.list_wire(Kind::Service, Vec::new()).await? {
+        if let Object::Service(service) = Object::try_from(object)?
+            && service.spec.task.configs().any(|used| used.id == config)
+        {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 fn to_spec(kind: Kind, body: &Value) -> Result<spec::Spec, ApiError> {

@@ -29,7 +29,7 @@ fn shown(object: types::Object, cluster: &Cluster) -> Result<Value, ApiError> {
                 true => docker::tls_info(cluster),
                 false => json!({"TrustRoot": node.identity.issuer}),
             };
-            Ok(shown)
+            Ok(client::docker_answer::node(shown))
         }
         _ => Err(ApiError::new(
             StatusCode::INTERNAL_SERVER_ERROR,

@@ -10,7 +10,7 @@ use proto::types;
 
 use crate::daemon::Daemon;
 use crate::error::ApiError;
-use client::docker;
+use client::docker_answer;
 
 /// Maximum size of all kept texts, in bytes. A service has some 5 KB.
 const SIZE_MAX: usize = 8 << 20;
@@ -51,12 +51,7 @@ impl ServiceTexts {
             *networks = Some(daemon.networks(&[]).await?);
         }
         let service = Service::try_from(service)?;
-        let mut shown = docker::service(&service, networks.as_deref().unwrap_or_default());
-        for name in ["Spec", "PreviousSpec"] {
-            if let Some(spec) = shown.get_mut(name) {
-                docker::leave_out_defaults(spec);
-            }
-        }
+        let shown = docker_answer::service(&service, networks.as_deref().unwrap_or_default(), false);
         let text: Arc<str> = shown.to_string().into();
         self.keep(key, text.clone());
         Ok(text)

@@ -65,7 +65,7 @@ pub(crate) async fn inspect(
     match daemon.get_wire(Kind::Service, &id).await?.object {
         Some(types::object::Object::Service(service)) if params.is_set("insertDefaults") => {
             let networks = daemon.networks(&[]).await?;
-            let shown = client::docker::service(&service.try_into()?, &networks);
+            let shown = client::docker_answer::service(&service.try_into()?, &networks, true);
             Ok(json_text(shown.to_string()))
         }
         Some(types::object::Object::Service(service)) => {
@@ -201,7 +201,10 @@ pub(crate) async fn create(
     let mut reply = daemon.create(daemon.service_message(&wanted).await).await?;
     reply.warnings.extend(renewal.warning);
     reply.warnings.extend(wanted.task.log.warning());
-    let shown = json!({"ID": reply.id, "Warnings": reply.warnings});
+    let mut shown = json!({"ID": reply.id});
+    if !reply.warnings.is_empty() {
+        shown["Warnings"] = reply.warnings.into();
+    }
     Ok((StatusCode::CREATED, Json(shown)))
 }
 
@@ -250,7 +253,8 @@ pub(crate) async fn update(
         reply.warnings.extend(wanted.task.log.warning());
         reply
     };
-    Ok(Json(json!({ "Warnings": reply.warnings })))
+    let warnings = Some(reply.warnings).filter(|all| !all.is_empty());
+    Ok(Json(json!({ "Warnings": warnings })))
 }
 
 /// `DELETE /services/{id}`.

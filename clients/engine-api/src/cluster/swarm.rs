@@ -36,7 +36,7 @@ pub(crate) async fn describe(daemon: &Daemon) -> Result<(Arc<Cluster>, Value), A
             "This node is not part of a swarm",
         ));
     };
-    let shown = docker::cluster(&found, autolock);
+    let shown = client::docker_answer::object(docker::cluster(&found, autolock));
     Ok((found, shown))
 }
 

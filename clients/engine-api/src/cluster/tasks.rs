@@ -1,17 +1,42 @@
 //! Endpoints about tasks.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use axum::{Extension, Json};
 use model::ServiceId;
-use model::object::Object;
-use proto::types::Kind;
+use model::object::{Network, Object, Task};
+use model::spec::UnsentParts;
+use proto::types::{self, Kind};
 use serde_json::Value;
 
 use crate::daemon::Daemon;
 use crate::error::ApiError;
 use crate::http::request::{Params, Path};
-use client::docker;
+use client::docker_answer;
+
+/// What the clients of one service, or of all, have left out, by the IDs of the services. It only hides defaults, so a failure is no error.
+async fn unsent_parts(daemon: &Daemon, only: Option<&str>) -> BTreeMap<String, UnsentParts> {
+    let objects = match only {
+        Some(service) => Vec::from_iter(daemon.get_wire(Kind::Service, service).await.ok()),
+        None => daemon
+            .list_wire(Kind::Service, Vec::new())
+            .await
+            .unwrap_or_default(),
+    };
+    let of_service = |object: types::Object| {
+        let types::object::Object::Service(service) = object.object? else {
+            return None;
+        };
+        Some((service.id, UnsentParts(service.spec?.unsent)))
+    };
+    objects.into_iter().filter_map(of_service).collect()
+}
+
+fn shown(task: &Task, networks: &[Arc<Network>], unsent: &BTreeMap<String, UnsentParts>) -> Value {
+    let unsent = unsent.get(&task.service.to_string()).copied();
+    docker_answer::task(task, networks, unsent.unwrap_or_default())
+}
 
 /// `GET /tasks`.
 pub(crate) async fn list(
@@ -26,7 +51,19 @@ pub(crate) async fn list(
     // All tasks are containers.
     filters
         .retain(|f| f.key != "_up-to-date" && (f.key.as_str(), f.value.as_str()) != ("runtime", "container"));
-    let (networks, objects) = tokio::try_join!(daemon.networks(&[]), daemon.list_wire(Kind::Task, filters))?;
+    let mut named = Vec::from_iter(
+        filters
+            .iter()
+            .filter(|f| f.key == "service")
+            .map(|f| f.value.clone()),
+    );
+    let only = named.pop().filter(|_| named.is_empty());
+    let (networks, objects, unsent) = tokio::join!(
+        daemon.networks(&[]),
+        daemon.list_wire(Kind::Task, filters),
+        unsent_parts(&daemon, only.as_deref())
+    );
+    let (networks, objects) = (networks?, objects?);
     let mut tasks = Vec::new();
     for object in objects {
         if let Object::Task(task) = object.try_into()? {
@@ -45,8 +82,8 @@ pub(crate) async fn list(
             service.is_some_and(|service| service.is_current(task))
         });
     }
-    let shown: Vec<Value> = tasks.iter().map(|task| docker::task(task, &networks)).collect();
-    Ok(Json(shown.into()))
+    let all: Vec<Value> = tasks.iter().map(|task| shown(task, &networks, &unsent)).collect();
+    Ok(Json(all.into()))
 }
 
 /// `GET /tasks/{id}`.
@@ -56,7 +93,10 @@ pub(crate) async fn inspect(
 ) -> Result<Json<Value>, ApiError> {
     let (networks, task) = tokio::try_join!(daemon.networks(&[]), daemon.get_wire(Kind::Task, &id))?;
     match task.try_into()? {
-        Object::Task(task) => Ok(Json(docker::task(&task, &networks))),
+        Object::Task(task) => {
+            let unsent = unsent_parts(&daemon, Some(&task.service.to_string())).await;
+            Ok(Json(shown(&task, &networks, &unsent)))
+        }
         _ => Err(ApiError::new(
             axum::http::StatusCode::NOT_FOUND,
             format!("task {id} not found"),

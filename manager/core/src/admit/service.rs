@@ -127,6 +127,9 @@ fn ignore_unconfined(state: &State, spec: &mut ServiceSpec, warnings: &mut Vec<S
 /// the user wrote stop-first. The latter is also left out where it has no meaning. Exposed ports are dropped below their level.
 fn write_for_level(state: &State, spec: &mut ServiceSpec) {
     spec.write_job_for(state.level());
+    if state.level() < Level::DOCKER_MODEL {
+        spec.unsent.0 = 0;
+    }
     if state.level() < Level::LISTENING {
         spec.exposed_ports.clear();
     }
@@ -322,10 +325,16 @@ pub(super) fn change(
     keep_scaled(&mut spec, old, warnings);
     // Only the request for a whole stack has a cause, and its platform is the key of a file.
     let has_written_platform = scratch.occasion.cause.is_some() && !spec.task.placement.platforms.is_empty();
-    if spelling::means_the_same(&spec.task, &old.task)
-        || (!has_written_platform && spelling::only_restates_platforms(scratch, &spec.task, &old.task))
-    {
+    let restates = |known: &model::spec::TaskSpec| {
+        spelling::means_the_same(&spec.task, known)
+            || (!has_written_platform && spelling::only_restates_platforms(scratch, &spec.task, known))
+    };
+    if restates(&old.task) {
         spec.task.clone_from(&old.task);
+    } else if let Some(mut placed) = old.task.placed_like(&spec.task).filter(restates) {
+        // Other constraints can choose another architecture.
+        placed.placement.image_architecture = std::mem::take(&mut spec.task.placement.image_architecture);
+        spec.task = placed;
     }
     if spec.task.life() == model::spec::Life::Compose && spec.task.start_rules() != old.task.start_rules() {
         let mut kept = old.task.clone();

@@ -436,7 +436,7 @@ fn a_rollback_restores_the_ports_and_is_refused_if_they_are_in_use() {
 }
 
 #[test]
-fn objects_of_a_possible_rollback_cannot_be_removed() {
+fn objects_of_a_possible_rollback_cannot_be_removed_at_an_older_level() {
     let mut cluster = Cluster::new();
     for name in ["old", "new"] {
         let made = cluster.config(name);
@@ -450,6 +450,34 @@ fn objects_of_a_possible_rollback_cannot_be_removed() {
         admit::remove_unused(&cluster.state, crate::Kind::Config, &["old".into()]).expect_err("still in use");
     assert_eq!(refused.kind(), RefusalKind::InUse);
     assert!(refused.to_string().contains("service web"), "{refused}");
+}
+
+#[test]
+fn a_replaced_config_loses_its_name_and_stays_for_a_rollback() {
+    let mut cluster = Cluster::at(model::Level::DOCKER_MODEL);
+    for name in ["old", "new"] {
+        let made = cluster.config(name);
+        cluster.commit(made);
+    }
+    let made = cluster.create(with_config("web", "old"));
+    cluster.commit(made);
+    let made = admit::update_service(&cluster.state, "web", None, with_config("web", "new"), START);
+    cluster.commit(made);
+    let refused =
+        admit::remove_unused(&cluster.state, crate::Kind::Config, &["new".into()]).expect_err("still in use");
+    assert_eq!(refused.kind(), RefusalKind::InUse);
+    assert!(refused.to_string().contains("service web"), "{refused}");
+    let old = cluster
+        .state
+        .named(crate::Kind::Config, "old")
+        .expect("it exists");
+    let made = admit::remove_unused(&cluster.state, crate::Kind::Config, &["old".into()]);
+    cluster.commit(made);
+    assert_eq!(cluster.state.named(crate::Kind::Config, "old"), None);
+    let made = admit::rollback_service(&cluster.state, "web", None, None, START);
+    cluster.commit(made);
+    let web = cluster.state.services().next().expect("web");
+    assert!(crate::state::references(&web.spec.task).eq([old]) && cluster.state.object(old).is_some());
 }
 
 #[test]

@@ -133,7 +133,7 @@ pub(super) fn enforce(
 /// Live tasks of a service that must leave their nodes, each with the reason and with the settings for leaving.
 fn leaving(state: &State, service: &Service) -> Vec<(Arc<Task>, &'static str, Drain)> {
     // Many tasks have equal constraints, so each pair of spec and node is checked once.
-    let mut fits: BTreeMap<(u64, NodeId), bool> = BTreeMap::new();
+    let mut fits: BTreeMap<(&[String], NodeId), bool> = BTreeMap::new();
     let mut found = Vec::new();
     for task in state.tasks_of_service(service.id).filter(|t| t.is_live()) {
         let Some(node) = task.node.and_then(|id| state.node(id)) else {
@@ -147,7 +147,7 @@ fn leaving(state: &State, service: &Service) -> Vec<(Arc<Task>, &'static str, Dr
         // The task's own spec counts here. A new spec of the service reaches the task by the rollout, slot by slot.
         let asked = &task.spec.placement.constraints;
         let holds = asked.is_empty()
-            || *(fits.entry((task.spec_version, node.id)))
+            || *(fits.entry((asked.as_slice(), node.id)))
                 .or_insert_with(|| constraint::all_hold(node, asked));
         if !holds {
             let why = "its node no longer meets the placement constraints";

@@ -177,6 +177,27 @@ fn a_removed_label_moves_tasks_without_an_interruption() {
 }
 
 #[test]
+fn a_new_placement_replaces_only_the_tasks_that_no_longer_fit() {
+    type Row = (fn(&mut model::spec::Placement), usize);
+    let rows: [Row; 4] = [
+        (|p| p.constraints = vec!["node.hostname!=n9".into()], 6),
+        (|p| p.constraints = vec!["node.hostname!=n1".into()], 4),
+        (|p| p.spread = vec!["node.labels.zone".into()], 6),
+        (|p| p.max_replicas_per_node = 2, 6),
+    ];
+    for (row, (change, kept)) in rows.into_iter().enumerate() {
+        let mut sim = six(1);
+        let before = Vec::from_iter(sim.state.tasks().map(|t| t.id));
+        sim.update(|s| change(&mut s.task.placement));
+        sim.run(90);
+        let live = || sim.state.tasks().filter(|t| t.is_live());
+        assert_eq!(live().filter(|t| before.contains(&t.id)).count(), kept, "{row}");
+        assert!(live().all(|t| *t.spec == sim.web().spec.task), "{row}");
+        assert!(!sim.web().is_between_specs(), "{row}");
+    }
+}
+
+#[test]
 fn scaling_down_and_rollouts_end_moves() {
     type Row = (&'static str, fn(&mut Sim), Vec<u128>);
     let rows: [Row; 2] = [

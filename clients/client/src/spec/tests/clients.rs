@@ -154,6 +154,7 @@ fn keys_may_have_any_case_but_those_of_users_stay() {
     assert_eq!(create(&json), create(&full()));
     // Dokploy follows the documentation, and the docker command follows the code.
     let mut json = plain();
+    json["TaskTemplate"]["ContainerSpec"]["Healthcheck"] = json!({"Test": ["CMD", "true"]});
     json["TaskTemplate"]["ContainerSpec"]["HealthCheck"] = json!({"Test": ["NONE"]});
     let check = create(&json)
         .task

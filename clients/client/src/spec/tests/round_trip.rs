@@ -232,28 +232,30 @@ fn networks_and_nodes_come_back_as_well() {
     assert_eq!(node(&command, Some(&spec)), Ok(spec));
 }
 
-fn shown(spec: model::spec::ServiceSpec) -> Value {
+fn shown(spec: model::spec::ServiceSpec, with_defaults: bool) -> Value {
     let stored = model::object::Service::new(model::ServiceId(1), Meta::default(), spec);
-    docker::service(&stored, &[])["Spec"].take()
+    crate::docker_answer::service(&stored, &[], with_defaults)["Spec"].take()
 }
 
 #[test]
 fn a_service_is_shown_as_it_was_sent() {
-    let sent = json!({"Name": "web", "TaskTemplate": {
-        "ContainerSpec": {"Image": "a", "Mounts": [{"Type": "volume", "Source": "data", "Target": "/data"}]},
+    let few = json!({"Name": "web", "Labels": {"Name": ""}, "Mode": {"Replicated": {"Replicas": 0}}, "TaskTemplate": {
+        "ContainerSpec": {"Image": "a", "Isolation": "default", "Mounts": [{"Type": "volume", "Source": "data", "Target": "/data"}]},
         "Placement": {"Constraints": ["node.role==manager"]},
         "Resources": {"Limits": {"MemoryBytes": 67_108_864}},
         "LogDriver": {"Options": {"max-size": "100k"}},
+        "ForceUpdate": 0, "Runtime": "container",
     }});
-    let read = shown(service(&sent, None, &Cluster::new().names()).expect("it is valid"));
-    for part in [
-        "Placement",
-        "Resources/Limits",
-        "LogDriver",
-        "ContainerSpec/Mounts",
-    ] {
-        let part = format!("/TaskTemplate/{part}");
-        assert_eq!(read.pointer(&part), sent.pointer(&part), "{part}");
+    let mut defaults = few.clone();
+    defaults["AllowFrom"] = json!([]);
+    defaults["EndpointSpec"] = json!({"Mode": "vip"});
+    defaults["UpdateConfig"] =
+        json!({"Parallelism": 1, "FailureAction": "pause", "MaxFailureRatio": 0.0, "Order": "stop-first"});
+    defaults["TaskTemplate"]["RestartPolicy"] = json!({"Condition": "any", "MaxAttempts": 0});
+    defaults["TaskTemplate"]["Resources"]["Reservations"] = json!({});
+    for sent in [few, defaults] {
+        let stored = service(&sent, None, &Cluster::new().names()).expect("it is valid");
+        assert_eq!(shown(stored, false), sent);
     }
 }
 
@@ -262,8 +264,12 @@ fn a_service_without_its_empty_fields_comes_back_as_the_same_spec() {
     let cluster = Cluster::new();
     for (name, change) in DOCKERS.iter().chain(OURS).chain(OF_PODS) {
         let spec = changed(*change);
+        let mut bare = spec.clone();
+        bare.unsent.0 = u32::MAX;
+        let updated = service(&shown(bare, false), Some(&spec), &cluster.names());
+        assert_eq!(updated.as_ref(), Ok(&spec), "{name}, without defaults");
         assert_eq!(
-            service(&shown(spec.clone()), None, &cluster.names()),
+            service(&shown(spec.clone(), true), None, &cluster.names()),
             Ok(spec),
             "{name}"
         );

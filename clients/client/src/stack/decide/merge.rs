@@ -36,7 +36,7 @@ macro_rules! lists {
 structs! {
     pub(crate) fn service: ServiceSpec {
         name, labels: map, task: task, mode, update: update, rollback: update, endpoint: endpoint, schedule, autoscale, rebalance,
-        routes: routes, logins, allow_from, discovery, slots, is_confined, renews_image, exposed_ports
+        routes: routes, logins, allow_from, discovery, slots, is_confined, renews_image, unsent, exposed_ports
     }
     pub(crate) fn network: NetworkSpec {
         name, labels: map, driver, options: map, internal, attachable, ingress, ipv6, subnets, gateways, ranges, reserved

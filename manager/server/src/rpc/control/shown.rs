@@ -190,6 +190,7 @@ pub(super) fn with_hidden_values(
     // An older client does not send these fields back.
     let mut sent = sent.clone();
     sent.renews_image = wanted.renews_image;
+    sent.unsent = wanted.unsent;
     (sent.task.placement.image_architecture).clone_from(&wanted.task.placement.image_architecture);
     if types::ServiceSpec::from(&wanted).for_viewer() == types::ServiceSpec::from(&sent) {
         return Ok(Some(wanted));
