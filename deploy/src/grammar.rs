@@ -26,6 +26,9 @@ pub use crate::env_file::parse_env_file;
 /// Most ports in one range.
 const RANGE_MAX: usize = 4_096;
 
+/// The timeout of a route that replaces a router of Traefik, which has none.
+pub(crate) const TRAEFIK_TIMEOUT: &str = "1h";
+
 /// Splits an option such as `type=bind,ro` into names and values. A name without a value has the value `true`.
 pub fn fields(text: &str) -> Vec<(String, String)> {
     let pair = |field: &String| match field.split_once('=') {

@@ -187,6 +187,8 @@ pub struct ServiceAccess {
     pub declared_ports: BTreeSet<u16>,
     /// For each running task without a check, the declared ports on which it has not listened. Most tasks have no entry.
     pub closed_ports: BTreeMap<TaskId, BTreeSet<u16>>,
+    /// The open ports of healthy tasks that only wait for another port. A route without a ready task may use them.
+    pub open_ports: BTreeMap<TaskId, BTreeSet<TaskPort>>,
     /// How nodes check the ports of the routes; absent: they do not.
     pub port_check: Option<PortCheck>,
     /// The routes whose requests still go to another service, or through a route of an earlier kind.

@@ -184,6 +184,11 @@ impl Level {
     /// Lowest level at which a spec knows what its client has left out, a task takes a new placement, and a replaced config can be
     /// removed during the rollout. An older manager would lose the first.
     pub const DOCKER_MODEL: Self = Self(8);
+    /// Lowest level with handovers of published ports, and of a path below another stack's route. An older agent would apply the
+    /// rules of one stack to the tasks of another.
+    pub const WIDER_HANDOVERS: Self = Self(8);
+    /// A stopped service holds no port. An older leader would start it beside the service that has taken one.
+    pub const FREED_PORTS: Self = Self(8);
     /// The highest level that this build knows. The lower ones are released, and therefore closed.
     pub const OURS: Self = Self(8);
 

@@ -252,7 +252,7 @@ classify! {
     types::StopTimeout { grace_ns, spec_version }
     types::NameVip { name, network, ip }
     types::LoginMove { is_of_route, name, url, earlier_url, earlier_service, earlier_headers, has_failed }
-    types::RouteHandover { earlier_service, route, is_switched, until_ms, is_whole }
+    types::RouteHandover { earlier_service, route, is_switched, until_ms, is_whole, is_withheld }
     types::EarlierAuthority { version, successor }
     types::Scaled { at_ms, from, to, why }
     types::Revision { number, spec, made }

@@ -849,7 +849,14 @@ fn add_service(
         .collect();
     // Without a healthy task, the names and ports of a Compose service lead to its other tasks.
     let early = service.others.iter().filter(|b| b.is_early && tasks.is_empty());
-    let early = early.map(|b| (b.task, b.addresses.as_slice()));
+    // Those of a renamed service lead to the tasks with the earlier name.
+    let handovers = service.access.handovers.iter();
+    let renamed = handovers
+        .filter(|handover| handover.is_of_ports() && tasks.is_empty())
+        .filter_map(|handover| set.services.get(&handover.from))
+        .flat_map(|old| &old.backends)
+        .filter(|b| !set.tasks.contains_key(&b.task) || serving.contains(&b.task));
+    let early = early.chain(renamed).map(|b| (b.task, b.addresses.as_slice()));
     let reached: Vec<_> = early
         .chain(tasks.iter().map(|(id, _, list)| (*id, *list)))
         .collect();

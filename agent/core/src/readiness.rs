@@ -81,6 +81,11 @@ impl Readiness {
         self.awaits_port = awaits_port;
     }
 
+    /// Whether nothing but a port of its routes keeps the container from being ready.
+    pub fn lacks_only_port(&self) -> bool {
+        self.awaits_port && !self.fails && !self.is_unhealthy
+    }
+
     /// When the container is ready. `None` while a check fails, or while it lacks a port.
     pub fn ready_at(&self) -> Option<Timestamp> {
         (!self.fails && !self.is_unhealthy && !self.awaits_port).then_some(self.back_at)

@@ -102,6 +102,17 @@ pub fn wanted_routes(set: &AssignmentSet, node: &RoutingNode) -> WantedRoutes {
                 continue;
             }
             match handed_over.get(&route.name()) {
+                Some((earlier, handover)) if handover.is_withheld => {
+                    if may_withhold(set, earlier, route) {
+                        let name = &service.name;
+                        let problem = format!(
+                            "a wider route answers until a task of {name} is ready: see rswarm service ps {name}"
+                        );
+                        builder.wanted.problems.insert(route.name(), problem);
+                    } else {
+                        builder.add_route(service, route);
+                    }
+                }
                 Some((earlier, handover)) => {
                     let name = &service.name;
                     let problem = format!(
@@ -278,14 +289,20 @@ impl TableBuilder<'_> {
         let is_ready = |task: &&Backend| !task.is_early && !node.withdrawn.contains(&task.task);
         let fits = |task: &&Backend| !is_unfit(service, task, port);
         let ready = || service.backends.iter().filter(is_ready).filter(fits);
+        let lacks_ready_task = ready().next().is_none();
+        let stands_in = |task: &&Backend| {
+            lacks_ready_task && !node.withdrawn.contains(&task.task) && is_open_early(service, task, port)
+        };
+        let partly_open = Vec::from_iter(service.others.iter().filter(stands_in).filter(fits));
         // Between the old and the new task of a single replica or of a handover, requests wait instead of failing.
         let expects_task = (service.is_single && service.tasks().next().is_some())
             || !access.handovers.is_empty()
             || !access.unfit_ports.is_empty();
-        let is_between_tasks = expects_task && !access.is_stopped && ready().next().is_none();
+        let is_between_tasks =
+            expects_task && !access.is_stopped && lacks_ready_task && partly_open.is_empty();
         let has_listener = ready().any(|task| listens(service, task, port));
         let chosen = ready().filter(|task| !has_listener || listens(service, task, port));
-        let backends = chosen.filter_map(backend).collect();
+        let backends = chosen.chain(partly_open).filter_map(backend).collect();
         let others = others.into_iter().map(|(own, backends)| OtherHandshake {
             backends,
             http2: own.protocol == RouteProtocol::Http2,
@@ -308,6 +325,12 @@ impl TableBuilder<'_> {
 fn is_unfit(service: &ServiceEndpoints, task: &Backend, port: &TaskPort) -> bool {
     let unfit = service.access.unfit_ports.get(&task.task);
     unfit.is_some_and(|ports| ports.contains(port))
+}
+
+/// Whether a task that waits for another port has opened that of the routes with `port`.
+fn is_open_early(service: &ServiceEndpoints, task: &Backend, port: &TaskPort) -> bool {
+    let open = service.access.open_ports.get(&task.task);
+    open.is_some_and(|open| port_of(service, task, port).is_some_and(|own| open.contains(&own)))
 }
 
 /// Whether a task counts as listening for the routes with `port`.
@@ -361,6 +384,15 @@ fn kept_hosts<'a>(
             && others().all(|route| route.host != *host)
     });
     hosts
+}
+
+/// Whether `earlier` still has a wider route, and no request gets around a guard of `route` while the table lacks it.
+fn may_withhold(set: &AssignmentSet, earlier: &ServiceEndpoints, route: &Route) -> bool {
+    let all = set.services.values().flat_map(|s| &s.access.routes);
+    earlier.access.routes.iter().any(|wider| wider.covers(route))
+        && all
+            .filter(|wider| wider.covers(route))
+            .all(|wider| wider.keeps_guards_of(route))
 }
 
 /// The routes of a service that the tasks of other services still answer, by name, each with the way to those tasks.

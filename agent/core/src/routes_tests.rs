@@ -515,3 +515,37 @@ fn the_tasks_of_a_guest_cannot_send_hsts() {
         assert_eq!(Vec::from_iter(found), [None, rule]);
     }
 }
+
+#[test]
+fn a_partly_open_task_serves_only_its_open_port_and_only_without_a_ready_task() {
+    for (ready, open, want) in [
+        (None, 80, "10.0.0.3:80"),
+        (None, 81, ""),
+        (Some(task(2)), 80, "10.0.0.2:80"),
+    ] {
+        let mut service = web();
+        (service.backends, service.others) = (Vec::from_iter(ready), vec![task(3)]);
+        service.access.routes[0].port = 80;
+        service.access.open_ports = [(TaskId(3), [TaskPort::plain(open)].into())].into();
+        let table = wanted(&set_of(service, IngressAssignment::default())).table;
+        let pool = &table.pools[&table.find_route("a.test", "/").unwrap().pool];
+        assert_eq!(
+            String::from_iter(pool.backends.iter().map(|b| b.address.to_string())),
+            want
+        );
+    }
+}
+
+#[test]
+fn a_withheld_path_stays_with_the_wider_route_unless_it_has_further_guards() {
+    for (allow, want) in [("", "a.test"), ("10.0.0.0/8", "a.test/api")] {
+        let mut api = web();
+        api.id = ServiceId(2);
+        api.access.routes[0].path = "/api".into();
+        api.access.routes[0].allow = allow.parse().into_iter().collect();
+        api.access.handovers = vec![RouteHandover::withholding(WEB, &api.access.routes[0])];
+        let mut set = set_of(web(), IngressAssignment::default());
+        set.services.insert(api.id, Arc::new(api));
+        assert_eq!(wanted(&set).table.find_route("a.test", "/api").unwrap().id, want);
+    }
+}

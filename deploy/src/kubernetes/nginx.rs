@@ -1,7 +1,7 @@
 //! Turns the annotations of ingress-nginx into the keys of a route.
 
 use super::field::Field;
-use super::{KubeObject, StackDraft, annotations, data};
+use super::{KubeObject, StackDraft, annotations, data, route_annotation, traefik_annotations};
 use crate::node::YamlNode;
 
 const PREFIX: &str = "nginx.ingress.kubernetes.io/";
@@ -53,6 +53,9 @@ pub(super) fn read<'a>(object: KubeObject<'a>, draft: &mut StackDraft<'a>) -> Ng
     limits(&mut all, &mut route);
     transport(&mut all, &mut route);
     cors(&mut all, &mut route);
+    route_annotation::take(&mut all.0, draft, &mut route);
+    traefik_annotations::add_timeout(object, &mut route);
+    let has_secure_router = traefik_annotations::take(&mut all.0);
     if let Some(field) = all.take("ssl-redirect")
         && !field.is_true()
         && !object.spec().get("tls").is_empty()
@@ -62,7 +65,7 @@ pub(super) fn read<'a>(object: KubeObject<'a>, draft: &mut StackDraft<'a>) -> Ng
     let rewrite = all.take("rewrite-target");
     let (has_patterns, needs_tls) = (
         all.is_true("use-regex") || rewrite.is_some(),
-        all.is_true("force-ssl-redirect"),
+        all.is_true("force-ssl-redirect") || has_secure_router,
     );
     for (key, field) in all.0 {
         if key

@@ -80,6 +80,8 @@ pub(super) struct MiddlewareWalk<'a> {
     found: RouterRoute<'a>,
     /// Single paths that are redirected, with their targets.
     redirects: Vec<(String, String)>,
+    /// Paths that are redirected to themselves behind a prefix, with that prefix.
+    prefixed: Vec<(String, String)>,
     /// Single paths that are redirected to themselves with a final slash, each with the warning for a route that does not do so.
     slashes: Vec<(String, Remark)>,
     /// Prefixes below the path of the route that a middleware removes or replaces. Each needs a route of its own.
@@ -99,6 +101,7 @@ impl<'a> MiddlewareWalk<'a> {
             groups,
             found,
             redirects: Vec::new(),
+            prefixed: Vec::new(),
             slashes: Vec::new(),
             deeper: Vec::new(),
             forwarded_prefix: None,
@@ -181,6 +184,12 @@ impl<'a> MiddlewareWalk<'a> {
             single.matched = RuleMatch::default();
             (single.route.path, single.route.exact, single.route.redirect_to) = (path, true, target);
             all.push(single);
+        }
+        for (path, prefix) in self.prefixed {
+            let mut part = found.clone();
+            (part.matched, part.route.path) = (RuleMatch::default(), path);
+            part.route.tasks.add_prefix.push_str(&prefix);
+            all.push(part);
         }
         if !found.route.exact || all.is_empty() {
             all.push(found);
@@ -398,6 +407,20 @@ impl<'a> MiddlewareWalk<'a> {
             } else if self.found.schemes == Schemes::Http {
                 // The pattern may match and change only the scheme.
                 self.found.wants_https |= regex.value.contains("https?");
+            }
+            return Ok(());
+        }
+        let route = &self.found.route;
+        let has_all_paths = route.path.is_empty() && !route.exact && !route.tasks.changes_path();
+        if has_all_paths && let Some((paths, prefix)) = pattern::prefixed_discovery(&host, &regex.value, to) {
+            // The redirect of a route would lose the rest of the path, and the query.
+            if !never_matches {
+                self.note(
+                    regex,
+                    format!("the tasks get these paths behind {prefix}, without a redirect"),
+                );
+                self.prefixed
+                    .extend(paths.into_iter().map(|path| (path, prefix.clone())));
             }
             return Ok(());
         }

@@ -172,6 +172,41 @@ pub(super) fn redirected_paths(host: &str, regex: &str, replacement: &str) -> Op
     (is_fixed && is_whole && paths.iter().all(is_single)).then_some((paths, target))
 }
 
+/// The paths at or below `/.well-known` that a pattern leads to themselves behind a prefix, and that prefix, as Nextcloud's `/index.php`.
+pub(super) fn prefixed_discovery(
+    host: &str,
+    regex: &str,
+    replacement: &str,
+) -> Option<(Vec<String>, String)> {
+    const FOLDER: &str = "/.well-known";
+    let (pattern, target) = (bare(regex), plain_groups(replacement));
+    let (start, rest) = after_scheme(&pattern).unwrap_or(&pattern).split_once(FOLDER)?;
+    let (origin, captures_folder) = start
+        .strip_suffix('(')
+        .map_or((start, false), |origin| (origin, true));
+    let (own, group) = match origin {
+        "(.*)" | "(.+)" | "([^/]+)" | "([^/]*)" => ("$1", "$2"),
+        _ if origin.is_empty() || origin == host => (host, "$1"),
+        _ => return None,
+    };
+    let (below, kept) = if captures_folder {
+        (rest.strip_suffix(')')?, group.to_owned())
+    } else {
+        let (before, _) = rest
+            .split_once('(')
+            .filter(|(_, inner)| inner.ends_with(')') && !inner.starts_with('?'))?;
+        (rest, format!("{FOLDER}{before}{group}"))
+    };
+    let path = target.strip_prefix(&format!("https://{own}")).unwrap_or(&target);
+    let prefix = path.strip_suffix(&kept)?;
+    let paths = match below.trim_matches(['/', '(', ')']) {
+        ".*" | ".+" | "[^#]*" => vec![FOLDER.to_owned()],
+        _ => literals(&format!("{FOLDER}{below}"))?,
+    };
+    (prefix.starts_with('/') && !prefix.ends_with('/') && is_literal(prefix))
+        .then(|| (paths, prefix.to_owned()))
+}
+
 /// The beginning of a path that `replacepathregex` replaces, and its replacement, both without a final slash.
 pub(super) fn replaced_prefix(regex: &str, replacement: &str) -> Option<(String, String)> {
     let (pattern, replacement) = (bare(regex).replace("$$", "$"), plain_groups(replacement));
@@ -233,6 +268,33 @@ mod tests {
                 wanted,
                 "{regex}"
             );
+        }
+    }
+
+    #[test]
+    fn discovery_gets_a_prefix_only_on_its_own_host() {
+        for (regex, replacement, wanted) in [
+            (
+                "https?://([^/]*)(/.well-known[^#]*)",
+                "https://${1}/i${2}",
+                "/.well-known /i",
+            ),
+            (r"^(/\.well-known.*)", "/i$1", "/.well-known /i"),
+            (
+                "https://(.*)/.well-known/(a|b)",
+                "https://$1/i/.well-known/$2",
+                "/.well-known/a /.well-known/b /i",
+            ),
+            (
+                "https://(.*)/.well-known/(.*)",
+                "https://b.test/i/.well-known/$2",
+                "",
+            ),
+            ("https://(.*)/.well-known/(a|b)", "https://$1/dav", ""),
+        ] {
+            let found = prefixed_discovery("a.test", regex, replacement);
+            let found = found.map(|(paths, prefix)| format!("{} {prefix}", paths.join(" ")));
+            assert_eq!(found.unwrap_or_default(), wanted, "{regex}");
         }
     }
 }

@@ -18,7 +18,7 @@ use crate::problem::Report;
 /// Most routes that the labels of one project make. They are compared with each other.
 pub(super) const ROUTES_MAX: usize = 2_000;
 /// Traefik waits for a task without end. Routes wait this long in a stream, so a shorter time would cut silent streams.
-pub(super) const TIMEOUT: &str = "1h";
+pub(super) const TIMEOUT: &str = crate::grammar::TRAEFIK_TIMEOUT;
 /// Traefik's service for routers that only redirect.
 const NO_BACKEND: &str = "noop@internal";
 const OPTIONS: &str =

@@ -95,3 +95,46 @@ spec:
     let result = rewritten_with(&format!("{ingress}\n---\n{base}"), options).unwrap();
     assert!(result.contains("secret: st_mine.chain-and-key"), "{result}");
 }
+
+#[test]
+fn the_annotations_of_traefik_and_of_rswarm_have_their_effect_or_are_refused() {
+    const OWN: &str = "rswarm.ingress.kubernetes.io/route";
+    const ENTRY: &str = "traefik.ingress.kubernetes.io/router.entrypoints";
+    let base = include_str!("kubernetes_network.yaml")
+        .split("--- # ")
+        .next()
+        .unwrap();
+    for (key, value, wanted) in [
+        ("kubernetes.io/ingress.class", "traefik", Ok("timeout: 1h")),
+        (
+            "traefik.ingress.kubernetes.io/router.tls",
+            "true",
+            Ok("tls: auto"),
+        ),
+        (ENTRY, "websecure", Ok("tls: auto")),
+        (ENTRY, "web,websecure", Ok("always redirects")),
+        (ENTRY, "websecure,lan", Err("may protect something")),
+        (OWN, "auth: {use: staff}", Ok("use: staff")),
+        (OWN, "auth: {basic: cert/auth}", Ok("basic: cert.auth")),
+        (OWN, "auth: {basic: cert/none}", Err("with the key none")),
+        (OWN, "auht: {use: staff}", Err("auht")),
+        (OWN, "login=staff", Err("keys of a route")),
+        (OWN, "path: /other", Err("cannot set path")),
+        (OWN, "maintenance: {file: page}", Err("cannot read a file")),
+        (
+            OWN,
+            "error_pages: [{status: 404, file: page}]",
+            Err("cannot read a file"),
+        ),
+    ] {
+        let head = "apiVersion: networking.k8s.io/v1\nkind: Ingress\nmetadata:\n  name: own\n  annotations:";
+        let spec =
+            "spec: {rules: [{host: a.test}], defaultBackend: {service: {name: web, port: {number: 80}}}}";
+        let text = format!("{head}\n    {key}: '{value}'\n{spec}\n---\n{base}");
+        let result = rewritten_with(&text, ManifestOptions::default());
+        assert_eq!(result.is_ok(), wanted.is_ok(), "{value}: {result:?}");
+        let (Ok(result) | Err(result)) = result;
+        let (Ok(part) | Err(part)) = wanted;
+        assert!(result.contains(part), "{value}: {result}");
+    }
+}

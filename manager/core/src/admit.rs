@@ -23,6 +23,7 @@ mod joined_services;
 pub mod level;
 mod limits;
 mod manual_files;
+mod manual_guards;
 mod moved_names;
 mod network;
 mod node;

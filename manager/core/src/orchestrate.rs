@@ -46,7 +46,7 @@ pub(crate) use kept_files::only_restarts;
 pub(crate) use lost::{give_up, has_run, holds_slot};
 pub(crate) use node::enforce_node;
 pub use restart::{Restart, ended_by_itself, restart_after};
-pub(crate) use route_handover::RouteTakers;
+pub(crate) use route_handover::{RouteTakers, may_run_twice};
 pub(crate) use start_rules::{lost_restart, names_other_restart};
 pub(crate) use update::{drop_prepared, is_paused_by_failure};
 

@@ -62,6 +62,9 @@ pub struct RouteHandover {
     /// Whether `route` is one of the [`super::Service::kept_routes`], which stand in for all new routes of their host. Assignments
     /// carry them in this form. One that 0.6.0 has stored is ignored.
     pub is_whole: bool,
+    /// Whether the proxies leave the new route out, so that the wider route of another stack answers with its own rules. Only from
+    /// [`crate::Level::WIDER_HANDOVERS`] on.
+    pub is_withheld: bool,
     /// Whether the new service has the requests. The proxies still reach the earlier one, so that its requests can end.
     pub is_switched: bool,
     /// The end of the handover, by the clock of the log; absent until the switch.
@@ -81,9 +84,22 @@ impl RouteHandover {
             from,
             route: name.reaching_tasks_as(earlier),
             is_whole: false,
+            is_withheld: false,
             is_switched: false,
             until: None,
         }
+    }
+
+    /// Begins the handover of a `new` path below a route of the service `from`, which belongs to another stack.
+    pub fn withholding(from: ServiceId, new: &Route) -> Self {
+        let mut handover = Self::new(from, new);
+        (handover.is_withheld, handover.route.task_tls) = (true, None);
+        handover
+    }
+
+    /// Whether an open handover is about the published ports and the virtual address, and so has no route.
+    pub fn is_of_ports(&self) -> bool {
+        !self.is_switched && self.route.host.is_empty()
     }
 
     /// The new `route` as the proxies serve it until the switch.

@@ -126,6 +126,11 @@ pub const REVISIONS_MAX: usize = 20;
 pub const REVISIONS_BYTES: usize = 256 << 10;
 
 impl Service {
+    /// Whether the service keeps its published ports from others. One that sleeps or has no replicas does.
+    pub fn holds_ports(&self, level: crate::Level) -> bool {
+        !self.is_stopped || level < crate::Level::FREED_PORTS
+    }
+
     /// Whether this is a job of `compose run` whose command has ended.
     pub fn is_ended_one_off(&self) -> bool {
         let last = self.job.as_ref().and_then(|job| job.runs.last());
@@ -204,7 +209,9 @@ impl Service {
             .login_moves
             .iter()
             .filter_map(|moving| moving.earlier_service);
-        self.open_handovers().map(|handover| handover.from).chain(logins)
+        // A new path must not keep the removed service of another stack running.
+        let served = self.open_handovers().filter(|handover| !handover.is_withheld);
+        served.map(|handover| handover.from).chain(logins)
     }
 
     /// The present spec and all stored earlier ones, the newest first.

@@ -455,8 +455,8 @@ pub struct ContainerStatus {
     pub oom_killed: bool,
     /// The only TCP port that the image exposes; absent: it exposes none, or several.
     pub exposed_port: Option<u16>,
-    /// Whether each port of the routes has accepted a connection and its handshake. Absent until the task runs, and below
-    /// [`crate::Level::READY_ROUTES`].
+    /// Whether each port of the routes has accepted a connection and its handshake. Absent until the task runs or only
+    /// waits for a closed port beside an open one, and below [`crate::Level::READY_ROUTES`].
     pub route_ports: Option<BTreeMap<TaskPort, bool>>,
     /// What is known about the health check. Unknown below [`crate::Level::READY_ROUTES`].
     pub check: CheckStanding,

@@ -23,6 +23,7 @@ checked_messages! {
         new_authorities: a.new_authorities.clone(),
         unfit_ports: a.unfit_ports.keys().filter_map(|task| w::UnfitPorts::of(a, *task)).collect(),
         declared_ports: a.declared_ports.iter().copied().map(u32::from).collect(),
+        open_ports: a.open_ports.iter().map(|(task, ports)| w::EarlyPorts { task: task.to_string(), ports: ports.iter().map(Into::into).collect() }).collect(),
         closed_ports: a.closed_ports.keys().filter_map(|task| w::ClosedPorts::of(a, *task)).collect(),
         allow_from: a.allow_from.as_ref().map(|ids| crate::types::AllowFrom { services: ids.to_wire() }),
         canaries: a.canaries.iter().map(ToString::to_string).collect(),
@@ -36,6 +37,7 @@ checked_messages! {
         new_authorities: a.new_authorities,
         unfit_ports: a.unfit_ports.into_iter().map(unfit_ports).collect::<Result<_, _>>()?,
         declared_ports: port_numbers(&a.declared_ports, "services.access.declared_ports")?,
+        open_ports: a.open_ports.into_iter().map(open_ports).collect::<Result<_, _>>()?,
         closed_ports: a.closed_ports.iter().map(closed_ports).collect::<Result<_, _>>()?,
         allow_from: a.allow_from.map(|ids| Field::from_wire(ids.services, "services.access.allow_from")).transpose()?,
         canaries: a.canaries.iter().map(|task| parse(task, "services.access.canaries")).collect::<Result<_, _>>()?,
@@ -105,6 +107,14 @@ fn closed_ports(closed: &w::ClosedPorts) -> Result<(model::TaskId, BTreeSet<u16>
 
 fn port_numbers(ports: &[u32], field: &'static str) -> Result<BTreeSet<u16>, WireError> {
     ports.iter().map(|port| small(*port, field)).collect()
+}
+
+fn open_ports(open: w::EarlyPorts) -> Result<(model::TaskId, BTreeSet<TaskPort>), WireError> {
+    let ports = open.ports.into_iter().map(TaskPort::try_from);
+    Ok((
+        parse(&open.task, "services.access.open_ports")?,
+        ports.collect::<Result<_, _>>()?,
+    ))
 }
 
 fn unfit_ports(unfit: w::UnfitPorts) -> Result<(model::TaskId, BTreeSet<TaskPort>), WireError> {

@@ -48,7 +48,7 @@ checked_messages! {
     v: m::NameVip, w::NameVip, in "name_vips" { name, network, ip };
     a: m::EarlierAuthority, w::EarlierAuthority, in "earlier_authorities" { version, successor };
     l: m::LoginMove, w::LoginMove, in "login_moves" { is_of_route, name, url, earlier_url, earlier_service, earlier_headers, has_failed };
-    h: m::RouteHandover, w::RouteHandover, in "route_handovers" { route, is_whole, is_switched; from: earlier_service, until: until_ms };
+    h: m::RouteHandover, w::RouteHandover, in "route_handovers" { route, is_whole, is_withheld, is_switched; from: earlier_service, until: until_ms };
 
     r: m::Revision, w::Revision, in "revision" { number, spec }
     write { made: r.origin.to_wire() }

@@ -2,7 +2,7 @@
 
 use client::stack::Disk;
 use deploy::grammar;
-use model::spec::{Route, RouteAuth, ServiceSpec};
+use model::spec::{Route, RouteAuth, RouteTls, ServiceSpec};
 
 use crate::client::Fail;
 
@@ -52,10 +52,10 @@ impl AccessArgs {
 #[derive(clap::Args, Default)]
 #[command(next_display_order = None)]
 pub(super) struct AccessChanges {
-    /// Add a route, as --route of `rswarm service create`; it replaces a route with the same host and path. The login and
-    /// the allow of that route stay if you give none. To drop them, give --route-rm too (repeatable)
-    #[arg(long, value_name = "HOST[/PATH][,FIELD]", value_parser = parse_route)]
-    route_add: Vec<Route>,
+    /// Add a route, as --route of `rswarm service create`; it replaces a route with the same host and path. The port with its protocol,
+    /// the login and the allow of that route stay if you give none. To drop them, give --route-rm too (repeatable)
+    #[arg(long, value_name = "HOST[/PATH][,FIELD]", value_parser = AddedRoute::parse)]
+    route_add: Vec<AddedRoute>,
     /// Remove a route (repeatable)
     #[arg(long, value_name = "HOST[/PATH]", value_parser = parse_route_names)]
     route_rm: Vec<[String; 2]>,
@@ -89,9 +89,9 @@ impl AccessChanges {
             spec.routes.remove(found);
         }
         for new in &self.route_add {
-            match place(&spec.routes, &new.name()) {
-                Some(found) => spec.routes[found] = with_guards_of(&spec.routes[found], new.clone()),
-                None => spec.routes.push(new.clone()),
+            match place(&spec.routes, &new.route.name()) {
+                Some(found) => spec.routes[found] = new.in_place_of(&spec.routes[found]),
+                None => spec.routes.push(new.route.clone()),
             }
         }
         for gone in &self.login_rm {
@@ -121,13 +121,41 @@ impl AccessChanges {
     }
 }
 
-/// A route loses its login or `allow` only by words that say so.
-fn with_guards_of(old: &Route, mut new: Route) -> Route {
-    new.auth = new.auth.or_else(|| old.auth.clone());
-    if new.allow.is_empty() {
-        new.allow.clone_from(&old.allow);
+/// The value of `--route-add`.
+#[derive(Clone)]
+struct AddedRoute {
+    route: Route,
+    /// Whether a field says how the proxy speaks to the tasks, even if it names the default.
+    names_protocol: bool,
+}
+
+impl AddedRoute {
+    fn parse(text: &str) -> Result<Self, model::InvalidValue> {
+        let fields = grammar::fields(text);
+        Ok(Self {
+            route: parse_route(text)?,
+            names_protocol: fields
+                .iter()
+                .any(|(key, _)| key == "protocol" || key.starts_with("task_tls")),
+        })
     }
-    new
+
+    /// A route loses its port, login or `allow` only by words that say so.
+    fn in_place_of(&self, old: &Route) -> Route {
+        let mut new = self.route.clone();
+        if new.port == 0 && new.redirect_to.is_empty() {
+            if self.names_protocol || [&new.tls, &old.tls].contains(&&RouteTls::Passthrough) {
+                new.port = old.port;
+            } else {
+                new.take_port_of(old);
+            }
+        }
+        new.auth = new.auth.or_else(|| old.auth.clone());
+        if new.allow.is_empty() {
+            new.allow.clone_from(&old.allow);
+        }
+        new
+    }
 }
 
 fn allow(services: &[String], spec: &mut ServiceSpec) {
@@ -206,6 +234,21 @@ mod tests {
                 format!("{} {:?}", Vec::from_iter(routes).join(" "), spec.allow_from)
             });
             assert_eq!(got.as_deref(), wanted, "{flags}");
+        }
+    }
+
+    #[test]
+    fn a_replaced_route_keeps_its_port_with_the_protocol() {
+        let old = parse_route("a,port=81,protocol=https,maintenance").unwrap();
+        for (added, wanted) in [
+            ("a,sticky", "a,sticky,port=81,protocol=https"),
+            ("a,protocol=http1", "a,port=81"),
+            ("a,tls=passthrough", "a,port=81,tls=passthrough"),
+            ("a,port=82", "a,port=82"),
+            ("a,redirect_to=b", "a,redirect_to=b"),
+        ] {
+            let new = AddedRoute::parse(added).unwrap().in_place_of(&old);
+            assert_eq!(new, parse_route(wanted).unwrap(), "{added}");
         }
     }
 }

@@ -450,7 +450,7 @@ impl<'a> Waiting<'a> {
         let done: BTreeSet<&str> = done.map(|e| e.followed.name()).collect();
         let mut texts: Vec<String> = (self.open().filter(|f| crashes(f)))
             .map(|f| {
-                let site = f.service.open_handovers().next().map_or_else(String::new, |handover| {
+                let site = f.service.open_handovers().find(|h| !h.is_of_ports() && !h.is_withheld).map_or_else(String::new, |handover| {
                     format!(
                         ". The site {} is down if its earlier service has stopped: correct the service, or go back if the earlier version can still use the data. Within one stack, run `rswarm stack rollback`. If the route came from another stack, deploy that stack with --take-routes",
                         handover.route.name()

@@ -17,7 +17,7 @@ use crate::network::routes::secret_named;
 use crate::stacks::{self, generated};
 use crate::state::State;
 
-const OUTDATED: &str = "may have other inputs now, but a database would refuse a new password. Keep their values with --keep-secrets, or replace them with --new-secrets=NAME, or set their random parts in the values of the chart. A hash of a password from your values needs --new-secrets=NAME. For a certificate, name its whole Secret. `stack follow` replaces only certificates and hashes of bcrypt";
+const OUTDATED: &str = "may have other inputs now, but a database would refuse a new password. Keep their values with --keep-secrets, or replace them with --new-secrets=NAME, or set their random parts in the values of the chart. A hash of a changed password needs --new-secrets=NAME. For a certificate, name its whole Secret. `stack follow` replaces only certificates and hashes of bcrypt";
 const REMOVED_USERS: &str = "contain users that you have removed, so they cannot be kept. Replace them with --new-secrets=NAME. With `stack follow`, also set the other generated keys of their Secret in the values of the chart (`rswarm stack passwords STACK NAME` prints one)";
 const OLD_HASHES: &str = "have hashes that were made from other values, so a changed password has no effect until you add --new-secrets=NAME";
 /// The beginning of a hash that Helm's `htpasswd` or `bcrypt` makes.

@@ -10,6 +10,8 @@ use model::{ServiceId, check};
 
 use super::{Refusal, RefusalKind, owner};
 use crate::allocate::{self, EndpointError};
+use crate::orchestrate::may_run_twice;
+use crate::state::moved_routes::may_answer_ports;
 use crate::state::{Scratch, State};
 
 fn virtual_names(spec: &ServiceSpec) -> impl Iterator<Item = &str> {
@@ -47,12 +49,14 @@ pub(super) fn prepare(
 ) -> Result<(), Refusal> {
     let all = named_services(scratch, stack);
     for old in &all {
-        let Some(own) = sent.iter().find(|spec| spec.name == old.spec.name) else {
-            if !kept.contains(&old.spec.name) && (old.spec.has_routes() || !old.endpoint.ports.is_empty()) {
-                check_orphan(old, &all, sent)?;
-            }
-            continue;
-        };
+        let is_orphan = !kept.contains(&old.spec.name) && sent.iter().all(|spec| spec.name != old.spec.name);
+        if is_orphan && (old.spec.has_routes() || !old.endpoint.ports.is_empty()) {
+            check_orphan(old, &all, sent)?;
+        }
+    }
+    for own in sent {
+        let Some(Key::Service(id)) = scratch.named(crate::state::Kind::Service, &own.name) else { continue };
+        let Some(old) = scratch.service(id).cloned() else { continue };
         let moves = |port: &PortSpec| {
             let asks = |spec: &ServiceSpec, number: u16| {
                 spec.endpoint
@@ -117,7 +121,15 @@ pub(super) fn follow(before: &State, scratch: &mut Scratch, stack: &str) -> Resu
                     "{moves}, and gets another address: restart the clients that resolve it only once"
                 ));
             }
-            if is_ready(old.id) && !holders.iter().any(|s| is_ready(s.id)) {
+            let runs_on = scratch.service(old.id).is_none()
+                && may_answer_ports(before, old, new)
+                && may_run_twice(&old.spec.task)
+                && old
+                    .endpoint
+                    .ports
+                    .iter()
+                    .all(|port| port.mode == PublishMode::Ingress);
+            if is_ready(old.id) && !runs_on && !holders.iter().any(|s| is_ready(s.id)) {
                 warnings.push(format!(
                     "{moves}, so its address and published ports refuse connections until a task is ready there: to avoid that, start the new service in an earlier deploy"
                 ));
@@ -293,7 +305,7 @@ mod tests {
             ..NetworkSpec::default()
         });
         for (key, names) in services {
-            let mut service = spec("a", 1);
+            let mut service = spec(if key.starts_with("slow") { "unready" } else { "a" }, 1);
             service.name = format!("s_{key}");
             service.task.networks = vec![joined("s_net")];
             for name in names.chars() {
@@ -383,5 +395,20 @@ mod tests {
         assert!(warnings.contains("another address"));
         assert_eq!((behind(&sim, "w").ports, behind(&sim, "x")), (w.ports, x));
         assert!(behind(&sim, "z").ports[0].published > y.ports[0].published);
+    }
+
+    #[test]
+    fn a_renamed_service_runs_on_for_its_ports_until_the_new_one_is_ready() {
+        let mut sim = Sim::new(1);
+        deploy(&mut sim, &[("a", "f")], true).unwrap();
+        for (heir, wanted) in [("slow", "s_a"), ("slower", "s_a"), ("b", "s_b")] {
+            let warnings = deploy(&mut sim, &[(heir, "f")], true).unwrap();
+            assert!(!warnings.contains("refuse connections"), "{warnings}");
+            let ready = sim.state.tasks().filter(|task| task.is_live() && task.is_ready());
+            assert_eq!(
+                String::from_iter(ready.map(|task| task.service_name.as_str())),
+                wanted
+            );
+        }
     }
 }

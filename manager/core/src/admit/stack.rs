@@ -77,10 +77,12 @@ pub(super) fn deploy_part(
     super::claim_sizes::apply(state, &mut stack);
     externals(state, &stack)?;
     super::releases::admit(state, &mut stack)?;
-    super::planner::admit_deploy(state, &mut stack, prune)?;
+    let left_behind = super::planner::admit_deploy(state, &mut stack, prune)?;
+    super::manual_guards::check(state, &stack, prune)?;
     let mut change = StackUpdate::new(state, stacks::way_back::DEPLOY);
     change.scratch.occasion.kind = RevisionKind::Deploy;
     change.warnings = super::generated_secrets::keep_secrets(state, &mut stack)?;
+    change.warnings.extend(left_behind);
     change.warnings.extend(dependencies::skip(state, &mut stack));
     super::hook_jobs::avoid_deadlocks(state, &mut stack);
     let skipped = super::hook_jobs::choose(state, &mut change.scratch, &mut stack);
@@ -543,14 +545,13 @@ impl<'a> StackUpdate<'a> {
         let holder = self.scratch.services().find(|s| {
             !given.contains(&s.spec.name)
                 && owner::belongs(self.state, Key::Service(s.id), namespace)
+                && s.holds_ports(self.state.level())
                 && s.endpoint.ports.iter().any(is_wanted)
         });
         let Some(holder) = holder else { return refusal };
         let name = &holder.spec.name;
         let text = if kept.contains(name) {
-            format!(
-                "{refusal}. While service {name} is stopped, only its own `compose run` can have its ports: `rswarm compose down SERVICE` frees them, and keeps its volumes"
-            )
+            format!("{refusal}. `rswarm compose down SERVICE` frees the ports of {name}, and keeps its volumes")
         } else {
             format!(
                 "{refusal}. Service {name} is not in the files any more: with all files of the stack, --remove-orphans (or --prune) removes it, and frees its ports"

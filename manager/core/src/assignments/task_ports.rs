@@ -9,10 +9,14 @@ use model::assignment::{NeededPorts, PortCheck, ServiceAccess};
 use model::object::{RouteHandover, Service, Task, UpdateState};
 use model::route_ports::{CHECKED_PORTS_MAX, PortStanding, checked_ports};
 use model::spec::{Route, TaskPort};
+use model::task_state::{DesiredState, TaskState};
 use model::{Level, TaskId};
 
 use crate::network::routes::reach::RevisionRoutes;
 use crate::state::State;
+
+/// Most partly open tasks of a service that nodes learn of. Each change sends the whole list.
+const PARTLY_OPEN_MAX: usize = 16;
 
 /// Adds the ports of the `placed` tasks to an access that has its routes.
 pub(super) fn add(access: &mut ServiceAccess, state: &State, service: &Service, placed: &[&Arc<Task>]) {
@@ -22,6 +26,10 @@ pub(super) fn add(access: &mut ServiceAccess, state: &State, service: &Service, 
     if access.routes.is_empty() {
         return;
     }
+    let partly_open = placed
+        .iter()
+        .filter_map(|task| Some((task.id, open_ports(task)?)));
+    access.open_ports = partly_open.take(PARTLY_OPEN_MAX).collect();
     // The log has no results of probes at an older level, but a rollout needs none.
     if state.level() >= Level::READY_ROUTES || rolls_forward(service) {
         access.port_check = Some(PortCheck {
@@ -36,6 +44,14 @@ pub(super) fn add(access: &mut ServiceAccess, state: &State, service: &Service, 
     if service.is_between_specs() {
         add_ports_of_revisions(access, service, placed);
     }
+}
+
+/// The open ports of a task that only waits for another port. No other task reports ports before it runs.
+fn open_ports(task: &Task) -> Option<BTreeSet<TaskPort>> {
+    let found = task.status.container.as_ref()?.route_ports.as_ref()?;
+    let open = found.iter().filter(|(_, is_open)| **is_open);
+    (task.status.state == TaskState::Starting && task.desired == DesiredState::Running)
+        .then(|| open.map(|(port, _)| port.clone()).collect())
 }
 
 /// Makes the new tasks of a service wait for the `ports` of its logins.

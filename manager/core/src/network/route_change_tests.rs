@@ -1100,3 +1100,55 @@ fn a_route_of_an_earlier_kind_is_never_more_open_than_the_new_one() {
         }
     }
 }
+
+fn stack_of(name: &str, service: ServiceSpec) -> StackSpec {
+    StackSpec {
+        namespace: name.into(),
+        services: vec![service],
+        ..StackSpec::default()
+    }
+}
+
+#[test]
+fn files_drop_only_their_own_guards() {
+    let close = |s: &mut ServiceSpec| s.routes[0].allow = vec!["10.0.0.0/8".parse().unwrap()];
+    for is_manual in [true, false] {
+        let (mut sim, open) = (Sim::new(2), routed("web", "a", &[80]));
+        let mut closed = open.clone();
+        close(&mut closed);
+        deploy(&mut sim, vec![open.clone()]);
+        if is_manual {
+            sim.update(close);
+        } else {
+            deploy(&mut sim, vec![closed.clone()]);
+        }
+        for (next, is_refused) in [
+            (open, is_manual),
+            (routed("s_renamed", "a", &[80]), is_manual),
+            (routed("web", "a", &[]), false),
+            (closed, false),
+        ] {
+            let answer = admit::deploy_stack(&sim.state, stack_of("s", next), true, sim.now, &mut sim.ids);
+            assert_eq!(answer.is_err(), is_refused);
+        }
+    }
+}
+
+#[test]
+fn a_path_below_another_stack_waits_for_a_task_and_keeps_none_of_that_stack() {
+    for (tag, waits) in [("unready", true), ("a", false)] {
+        let (mut sim, mut api) = (Sim::new(2), routed("t_api", tag, &[81]));
+        deploy(&mut sim, vec![routed("s_web", "a", &[80])]);
+        api.routes[0].path = "/api".into();
+        let decision = admit::deploy_stack(&sim.state, stack_of("t", api), true, sim.now, &mut sim.ids);
+        sim.admit(decision);
+        sim.run(5);
+        let open = sim.state.services().find_map(|s| s.open_handovers().next());
+        assert_eq!(open.map(|handover| handover.is_withheld), waits.then_some(true));
+        assert!(
+            sim.state
+                .services()
+                .all(|s| s.earlier_services().next().is_none())
+        );
+    }
+}

@@ -71,7 +71,9 @@ pub(super) fn drive(scratch: &mut Scratch, id: ServiceId, now: Timestamp) -> Opt
     let mut handovers = service.route_handovers.clone();
     handovers.retain(|handover| !handover.is_whole);
     handovers.retain_mut(|handover| {
-        if !handover.is_switched && is_ready {
+        if !handover.is_switched
+            && (is_ready || (handover.is_withheld && has_open_task(scratch, &service, handover)))
+        {
             *handover = switched(handover.from, &handover.route, now);
         }
         handover.until.is_none_or(|until| until > now)
@@ -91,6 +93,16 @@ pub(super) fn drive(scratch: &mut Scratch, id: ServiceId, now: Timestamp) -> Opt
         scratch.edit_service(id, |s| s.route_handovers = handovers);
     }
     next
+}
+
+/// Whether one ready task accepts the connections of the route of a handover.
+fn has_open_task(state: &State, service: &Service, handover: &RouteHandover) -> bool {
+    let mut routes = service.spec.effective_routes().into_owned();
+    routes.retain(|route| route.name() == handover.route.name());
+    let ports = checked_ports(&routes);
+    state.tasks_of_service(service.id).any(|task| {
+        task.is_live() && task.is_ready() && service.port_standing(task, &ports) < PortStanding::Pending
+    })
 }
 
 /// Whether all wanted tasks have the present spec, and accept the connections of the routes.
@@ -146,7 +158,7 @@ impl RouteTakers {
 }
 
 /// Whether a task has no files, addresses or rule that forbid a successor beside it.
-fn may_run_twice(spec: &TaskSpec) -> bool {
+pub(crate) fn may_run_twice(spec: &TaskSpec) -> bool {
     !spec.host_network
         && spec.on_disconnect == OnDisconnect::Keep
         && !spec.mounts().any(Mount::is_shared_and_writable)

@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use model::ServiceId;
 use model::object::{Key, RouteHandover, Service};
 use model::route_ports::resolve_port;
-use model::spec::Route;
+use model::spec::{PublishMode, Route};
+use model::{Level, ServiceId};
 
 use super::stack_names::stack_of_service;
 use super::{Kind, State};
@@ -70,12 +70,48 @@ pub(crate) fn handovers(
                 .any(|(old, to)| to.from == way.from && route.uncovers(old));
             (way.from != service.id && !uncovers && may_take((before, was), (after, route))).then_some(way)
         };
-        let handovers = Vec::from_iter(routes.iter().filter_map(taken));
+        let of_ports = handover_of_ports((before, after), &changed, service);
+        let handovers = Vec::from_iter(routes.iter().filter_map(taken).chain(of_ports));
         if handovers != service.route_handovers {
             all.push((service.id, handovers));
         }
     }
     all
+}
+
+/// The way to the tasks that answer at the ports of a renamed service until its own are ready. It lasts through further changes.
+fn handover_of_ports(
+    (before, after): (&State, &State),
+    changed: &[ServiceId],
+    new: &Service,
+) -> Option<RouteHandover> {
+    let candidates = changed
+        .iter()
+        .filter(|id| **id == new.id || after.service(**id).is_none());
+    let old = candidates
+        .filter_map(|id| before.service(*id))
+        .find(|old| may_answer_ports(before, old, new))?;
+    let known = old.open_handovers().find(|known| known.is_of_ports());
+    let from = known.map_or(old.id, |known| known.from);
+    (from != new.id).then(|| RouteHandover::new(from, &Route::default()))
+}
+
+/// Whether `new` has the names, addresses and published ports of `old`, so that the tasks of either can answer. Nodes do not know the
+/// `allow_from` of a removed service.
+pub(crate) fn may_answer_ports(state: &State, old: &Service, new: &Service) -> bool {
+    state.level() >= Level::WIDER_HANDOVERS
+        && !new.spec.discovery.names.is_empty()
+        && new
+            .endpoint
+            .ports
+            .iter()
+            .any(|port| port.mode == PublishMode::Ingress)
+        && stack_of_service(old) == stack_of_service(new)
+        && old.spec.discovery.names == new.spec.discovery.names
+        && old.endpoint.vips == new.endpoint.vips
+        && old.endpoint.ports == new.endpoint.ports
+        && old.spec.allow_from.is_none()
+        && new.spec.allow_from.is_none()
 }
 
 /// The route that has become a redirect to the host of a `new` one, unless its service was private under some name.
@@ -136,8 +172,13 @@ fn wider_route(
 ) -> Option<EarlierRoute> {
     let wider = of_host.iter().filter(|(_, old)| old.covers(new));
     let (service, old) = wider.max_by_key(|(_, old)| old.path.len())?;
+    if stack_of_service(service) != stack_of_service(taker) {
+        // Guards never wait.
+        let may_wait = state.level() >= Level::WIDER_HANDOVERS && old.keeps_guards_of(new);
+        return may_wait.then(|| (old.clone(), RouteHandover::withholding(service.id, new)));
+    }
     // The new route cannot strip only a part of its path.
-    if stack_of_service(service) != stack_of_service(taker) || (old.strip_path && !old.path.is_empty()) {
+    if old.strip_path && !old.path.is_empty() {
         return None;
     }
     // The same deploy may close the wider route.

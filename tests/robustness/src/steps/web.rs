@@ -247,7 +247,7 @@ fn wrong_route(turn: &Turn, change: &str, code: i32) -> Outcome {
     let checked = under_load(turn, "web.test", || {
         let wrong = turn.attempt(&format!("{UPDATE},{change} site_web"))?;
         turn.expect_code(&wrong, code, "site_web");
-        let corrected = turn.attempt(&format!("{UPDATE} site_web"))?;
+        let corrected = turn.attempt(&format!("{UPDATE} --route-rm web.test site_web"))?;
         turn.expect_code(&corrected, 0, "site_web");
         Ok(())
     });

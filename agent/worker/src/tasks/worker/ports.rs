@@ -259,10 +259,14 @@ impl Worker {
         });
     }
 
-    /// The status of the container, with the results of the probes from the first report as Running on.
+    /// The status of the container, with the results of the probes from the first report as Running on. A task that only waits
+    /// for a closed port reports them earlier, so that the routes of its open ports can serve.
     pub(super) fn container_status(&self) -> Option<ContainerStatus> {
+        let is_partly_open = self.ports.fault.is_some()
+            && self.local.readiness.lacks_only_port()
+            && self.ports.found.values().any(|is_open| *is_open);
         Some(ContainerStatus {
-            route_ports: self.local.served.then(|| self.ports.found.clone()),
+            route_ports: (self.local.served || is_partly_open).then(|| self.ports.found.clone()),
             check: self.task.check_standing().max(self.container.as_ref()?.check),
             listening: self.sockets.watch.found().cloned().map(Box::new),
             ..self.container.clone()?

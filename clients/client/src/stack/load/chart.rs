@@ -104,6 +104,37 @@ impl ChartValues {
         leaves("", &self.given)
     }
 
+    /// The texts that may be passwords, the likely ones first. Of the chart's own values, only the likely ones count.
+    pub(crate) fn possible_passwords(&self) -> Vec<String> {
+        const HINTS: [&str; 4] = ["pass", "secret", "user", "auth"];
+        fn leaves(rank: usize, value: &Value) -> Vec<(usize, String)> {
+            let rank_of = |key: &str| {
+                HINTS[..rank]
+                    .iter()
+                    .position(|hint| key.to_lowercase().contains(hint))
+                    .unwrap_or(rank)
+            };
+            match value {
+                Value::Object(all) => all
+                    .iter()
+                    .flat_map(|(key, value)| leaves(rank_of(key), value))
+                    .collect(),
+                Value::Array(all) => all.iter().flat_map(|value| leaves(rank, value)).collect(),
+                Value::String(text) if !text.is_empty() => vec![(rank, text.clone())],
+                Value::Number(number) => vec![(rank, number.to_string())],
+                Value::String(_) | Value::Bool(_) | Value::Null => Vec::new(),
+            }
+        }
+        let mut all = leaves(HINTS.len(), &self.given);
+        all.extend(
+            leaves(HINTS.len(), &self.defaults)
+                .into_iter()
+                .filter(|(rank, _)| *rank == 0),
+        );
+        all.sort_by_key(|(rank, _)| *rank);
+        all.into_iter().map(|(_, text)| text).collect()
+    }
+
     /// The values of the user as JSON, in which Helm cannot take a text such as `no` for another type.
     pub(crate) fn given_json(&self) -> String {
         match self.has_given() {

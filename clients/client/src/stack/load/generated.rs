@@ -10,6 +10,12 @@ const WORD_BYTES: usize = 6;
 const SHARED_BYTES: usize = 4;
 /// The length of Helm's shortest digest, that of `sha1sum`.
 const DIGEST_BYTES: usize = 40;
+/// The beginning of a hash from Helm's `htpasswd` or `bcrypt`. It includes the cost, which bounds the time for a check.
+const BCRYPT: &str = "$2a$10$";
+/// The length of such a hash after that beginning.
+const BCRYPT_REST: usize = 53;
+/// Most passwords that one deploy checks against hashes. Each takes about 60 ms.
+const CHECKS_MAX: usize = 100;
 
 /// The names of `--new-secrets`. Each is that of a secret, with or without its stack, or of a Secret with all its keys, or `*` for all.
 #[derive(Clone, Copy)]
@@ -46,6 +52,8 @@ pub(crate) struct Rendering<'a> {
     pub(crate) new_secrets: NewSecrets<'a>,
     /// The values of the user on which a hash may depend.
     pub(crate) inputs: String,
+    /// The values that a chart may have hashed, the likely ones first.
+    pub(crate) passwords: Vec<String>,
 }
 
 /// Tells the managers what to do with secrets that Helm may have made up. An error has a wrong option and the reason.
@@ -72,12 +80,19 @@ pub(crate) fn mark(
         }
     }));
     check_names(&keys, how)?;
+    let mut checks_left = CHECKS_MAX;
     for (spec, key) in stack.secrets.iter_mut().zip(&keys) {
         // With its own name, the user insists on a value that --set gives back.
         let mut names = how.new_secrets.names.iter();
         let is_meant = !how.is_commit && names.any(|name| how.new_secrets.is_name_of(name, &spec.name));
-        let wish = match how.new_secrets.include(&key.name, &key.object) {
+        let is_named = how.new_secrets.include(&key.name, &key.object);
+        let follows_values = (how.is_commit || !is_named)
+            && key
+                .second
+                .is_some_and(|second| only_hashes(&how.passwords, &spec.data, second, &mut checks_left));
+        let wish = match is_named {
             _ if spec.generated.is_none() && !key.is_doubtful && !is_meant => continue,
+            _ if follows_values => SecretWish::Rehash,
             // The options of a followed repository apply to each commit.
             true if !how.is_commit || key.second.is_none() => SecretWish::Replace,
             true if key.is_derived && !key.is_pem && key.partners(&keys).count() == 1 => SecretWish::Rehash,
@@ -90,6 +105,37 @@ pub(crate) fn mark(
         spec.generated.get_or_insert_default().wish = wish;
     }
     Ok(())
+}
+
+/// Whether two renderings differ only in the salts of hashes of these `passwords`. Then a new value loses nothing that was generated.
+fn only_hashes(passwords: &[String], first: &[u8], second: &[u8], checks_left: &mut usize) -> bool {
+    let (Ok(first), Ok(second)) = (std::str::from_utf8(first), std::str::from_utf8(second)) else {
+        return false;
+    };
+    let (a, b) = (
+        Vec::from_iter(first.split(BCRYPT)),
+        Vec::from_iter(second.split(BCRYPT)),
+    );
+    if a.len() != b.len() || a[0] != b[0] || first == second {
+        return false;
+    }
+    let mut candidates = Vec::from_iter(passwords);
+    a.iter().zip(&b).filter(|(x, y)| x != y).all(|(x, y)| {
+        let Some(rest) = x
+            .get(..BCRYPT_REST)
+            .filter(|_| x.get(BCRYPT_REST..) == y.get(BCRYPT_REST..))
+        else {
+            return false;
+        };
+        let (hash, allowed) = (format!("{BCRYPT}{rest}"), *checks_left);
+        let found = candidates.iter().take(allowed).position(|password| {
+            *checks_left -= 1;
+            bcrypt::verify(password, &hash).unwrap_or(false)
+        });
+        // A list of users mostly has the order of the values.
+        candidates.rotate_left(found.map_or(0, |at| at + 1));
+        found.is_some()
+    })
 }
 
 /// One secret of a deploy, as its manifests show it.
@@ -262,6 +308,7 @@ mod tests {
                     names: &Vec::from_iter(name.split(' ').map(str::to_owned)),
                 },
                 inputs: String::new(),
+                passwords: Vec::new(),
             };
             let why = check_names(&keys, &how).err().map_or("", |(_, why)| why);
             assert_eq!(why.split([',', ':']).next(), Some(wanted), "{name}");
@@ -276,5 +323,26 @@ mod tests {
         };
         assert_eq!(inputs("x=1", ["a", "b"]), inputs("x=1", ["c", "d"]));
         assert_ne!(inputs("x=1", ["a", "b"]), inputs("x=2", ["a", "b"]));
+    }
+
+    #[test]
+    fn a_secret_follows_the_values_only_if_it_has_nothing_else_that_is_random() {
+        let hash = bcrypt::hash_with_salt("word", 10, [7; 16]).unwrap();
+        let first = format!("ann:{} key=a", hash.format_for_version(bcrypt::Version::TwoA));
+        for (password, key, mut checks, wanted) in [
+            ("word", "a", 1, true),
+            ("word", "b", 1, false),
+            ("word", "a", 0, false),
+            ("other", "a", 1, false),
+        ] {
+            let second = format!("ann:{BCRYPT}{} key={key}", "x".repeat(BCRYPT_REST));
+            let found = only_hashes(
+                &[password.into()],
+                first.as_bytes(),
+                second.as_bytes(),
+                &mut checks,
+            );
+            assert_eq!(found, wanted, "{password} {key}");
+        }
     }
 }

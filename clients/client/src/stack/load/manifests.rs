@@ -416,6 +416,10 @@ impl ProjectTexts {
                     names: &choices.new_secrets,
                 },
                 has_values: choices.chart.has_values(),
+                passwords: (self.charts.iter())
+                    .filter_map(|chart| Some(self.next.content.values.get(&chart.name)?.possible_passwords()))
+                    .flatten()
+                    .collect(),
                 inputs: String::from_iter(self.charts.iter().filter_map(|chart| {
                     Some(self.next.content.values.get(&chart.name)?.given_without_images())
                 })),
