@@ -371,6 +371,9 @@ impl Volumes {
         (FileServers::of_host().check_tree(&self.root.join(name), LONG_PATIENCE))
             .map_err(io::Error::other)?;
         self.note_removal(name)?;
+        if let Err(error) = self.remember_import(name) {
+            tracing::warn!(volume = name, %error, "cannot note that a removed volume came from Docker");
+        }
         if !driver.is_empty() {
             judge(
                 self.drivers

@@ -139,6 +139,7 @@ fn read_project(volumes: &Volumes, request: w::InspectDockerRequest) -> Result<w
     }
     reply.volumes = folder_writers(&docker, &all, &names);
     let imports = volumes.imports().map_err(|e| Status::data_loss(e.to_string()))?;
+    let removed_imports = volumes.removed_imports();
     for name in names {
         let Some(found) = docker.volume(&name)? else {
             continue;
@@ -163,6 +164,10 @@ fn read_project(volumes: &Volumes, request: w::InspectDockerRequest) -> Result<w
             has_data: found.has_data,
             device: found.options.get("device").cloned().unwrap_or_default(),
             other_users,
+            removed_copies: (removed_imports.iter())
+                .filter(|(_, origin)| origin.folder == found.folder)
+                .map(|(own, origin)| (own.clone(), !request.skips_comparison && origin.is_outdated()))
+                .collect(),
             writers: running_writers(&all, &name, &found.folder),
             copies: copies.chain(namesake.map(|own| (own.name, false))).collect(),
             name,

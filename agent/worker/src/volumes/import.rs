@@ -17,6 +17,8 @@ use crate::records;
 pub(crate) const IMPORT_FOLDER: &str = ".import";
 /// The file with the [`ImportRecord`], in the folder of a volume.
 const IMPORT_RECORD: &str = "imported.json";
+/// The folder with the [`ImportRecord`] of each removed volume, under its name.
+const REMOVED_IMPORTS: &str = ".imported";
 
 /// Where the first files of a volume came from.
 #[derive(Serialize, Deserialize)]
@@ -49,6 +51,28 @@ impl Volumes {
     pub(crate) fn imports(&self) -> std::io::Result<Vec<(String, ImportRecord)>> {
         let describe = |name: String| self.import_record(&name).map(|record| (name, record));
         Ok(self.folder_names()?.into_iter().filter_map(describe).collect())
+    }
+
+    /// Keeps the origin of a volume that is about to be removed, so that its move from Docker stays finished.
+    pub(super) fn remember_import(&self, name: &str) -> std::io::Result<()> {
+        let Some(record) = self.import_record(name) else {
+            return Ok(());
+        };
+        let folder = self.root.join(REMOVED_IMPORTS);
+        records::create_folder(&folder)?;
+        records::write_json(&folder.join(name), &record)
+    }
+
+    /// The imported volumes that were removed. An unreadable record proves no import.
+    pub(crate) fn removed_imports(&self) -> Vec<(String, ImportRecord)> {
+        let describe = |entry: fs::DirEntry| {
+            let record = records::read_json::<ImportRecord>(&entry.path()).ok()??;
+            Some((entry.file_name().into_string().ok()?, record))
+        };
+        let Ok(entries) = fs::read_dir(self.root.join(REMOVED_IMPORTS)) else {
+            return Vec::new();
+        };
+        entries.flatten().filter_map(describe).collect()
     }
 
     /// Whether a volume is still to be made from `from`. It is not if it began with the files that this folder has now.
@@ -158,5 +182,9 @@ mod tests {
         volumes.needs_import(&record, from).unwrap_err();
         volumes.import(&record, from, &running, || Ok(())).unwrap_err();
         assert_eq!(fs::read(volumes.path("data").join("rows")).unwrap(), b"12");
+
+        volumes.remove("data", false).unwrap();
+        let (name, removed) = volumes.removed_imports().remove(0);
+        assert!(name == "data" && removed.contents == origin.contents);
     }
 }

@@ -5,6 +5,7 @@ mod commands;
 mod dump;
 mod folder;
 mod hosts;
+mod needs;
 mod output;
 mod ports;
 mod report;

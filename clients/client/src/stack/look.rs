@@ -6,3 +6,4 @@ pub(super) mod folder_facts;
 pub(super) mod node_volumes;
 pub(super) mod removed;
 pub(super) mod takeover;
+mod whole_copy;

@@ -52,8 +52,12 @@ fn judge(case: &ProjectCase<'_>, guards: &[(Guard, RefusalKind)]) -> Result<(), 
     Err(Refusal::new(*kind, text))
 }
 
-/// Judges a deploy, and writes the origin of the stack's data into its source.
-pub(super) fn admit_deploy(state: &State, stack: &mut StackSpec, prune: bool) -> Result<(), Refusal> {
+/// Judges a deploy, and writes the origin of the stack's data into its source. Returns warnings.
+pub(super) fn admit_deploy(
+    state: &State,
+    stack: &mut StackSpec,
+    prune: bool,
+) -> Result<Vec<String>, Refusal> {
     let facts = stack.facts.clone().unwrap_or_else(|| implied_facts(state, stack));
     let request = ProjectRequest {
         name: &stack.namespace,
@@ -65,17 +69,18 @@ pub(super) fn admit_deploy(state: &State, stack: &mut StackSpec, prune: bool) ->
     };
     let case = ProjectCase::new(state, request);
     judge(&case, &GUARDS)?;
+    let warnings = Vec::from_iter(empty_start::left_behind(&case));
     let data_origin = origin::of_data_after(&case);
     if let Some(source) = &mut stack.source {
         std::sync::Arc::make_mut(source).data_origin = data_origin;
     }
-    Ok(())
+    Ok(warnings)
 }
 
 /// Judges the return to the revision `number` as a deploy from no folder.
 pub(super) fn admit_rollback(state: &State, mut stack: StackSpec, number: u64) -> Result<(), Refusal> {
     stack.source = None;
-    admit_deploy(state, &mut stack, true).map_err(|why| {
+    admit_deploy(state, &mut stack, true).map(drop).map_err(|why| {
         Refusal::invalid(format!(
             "{why}\nA rollback has only the option --start-empty. If both paths are links to one folder, run `rswarm stack rollback` on their node. Otherwise put the earlier files into the project's folder, and run `rswarm up`: `rswarm stack source --revision {number} -o FOLDER {}` writes them",
             stack.namespace

@@ -11,6 +11,7 @@ use proto::host::{
 };
 
 use super::commands::quoted;
+use super::needs::ProjectNeeds;
 use super::ports::open_ports;
 use crate::client::{Client, Fail};
 use crate::command::stack::terminal::Terminal;
@@ -56,6 +57,7 @@ struct WantedVolumes {
     /// The global services. Their anonymous volumes are named after nodes, and not after replicas.
     global: Vec<String>,
     open_ports: Vec<String>,
+    needs: ProjectNeeds,
 }
 
 impl WantedVolumes {
@@ -99,6 +101,7 @@ impl WantedVolumes {
         Ok(Self {
             global: global.map(|service| service.name.clone()).collect(),
             open_ports: Vec::from_iter(open_ports(&converted.stack.services)),
+            needs: ProjectNeeds::of(&converted),
             project: project.name,
             labels: labels.collect(),
             mounts,
@@ -151,6 +154,7 @@ pub(super) async fn compose(client: &Client, args: MigrateComposeArgs) -> Result
     }
     if !args.way_back {
         warn_of_host(&docker, &wanted.open_ports);
+        wanted.needs.warn(client, &docker).await;
     }
     if let Some(running) = docker.containers.iter().find(|container| container.is_running) {
         return Err(Fail::new(format!(
@@ -179,6 +183,9 @@ pub(super) async fn compose(client: &Client, args: MigrateComposeArgs) -> Result
         let commands = way_back(client, &docker, &wanted, &pairs).await?;
         render::line(repeated_check()?);
         commands.iter().for_each(render::line);
+        render::warn(
+            "Docker's containers have the images and settings of the day of the move, which may damage newer data: write the versions that you run into the files, and go on with `docker compose up -d --build`, not with `start`",
+        );
         return Ok(0);
     }
     for name in names

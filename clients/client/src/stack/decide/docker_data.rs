@@ -136,7 +136,9 @@ pub(crate) fn left_in_docker(
             Some((service, target)) => format!("an anonymous volume of service {service} at {target}"),
             None => format!("the data of volume {name}"),
         };
-        (pair.source.has_data && !pair.is_taken_over() && is_new(pair))
+        // A user who has removed the copy wants an empty volume, unless Docker has written since.
+        let has_moved = pair.is_taken_over() || pair.source.removed_copies.get(name) == Some(&false);
+        (pair.source.has_data && !has_moved && is_new(pair))
             .then(|| format!("on {host}, Docker has {data}: `rswarm migrate compose` there takes it over"))
     };
     volume_pairs(docker, project, names)
@@ -192,24 +194,25 @@ mod tests {
             name: name.into(),
             has_data: name != "empty",
             copies: [("taken".into(), false)].into(),
+            removed_copies: [("reset".into(), false), ("newer".into(), true)].into(),
             ..DockerVolume::default()
         };
         let docker = DockerProject {
             containers: vec![container(7, "b"), container(3, "a")],
-            volumes: ["a", "b", "empty", "taken"].map(volume).into(),
+            volumes: ["a", "b", "empty", "taken", "reset", "newer"].map(volume).into(),
             ..DockerProject::default()
         };
         let second = deploy::slot_volume("shop", "db", "/data", "2");
         assert_eq!(volume_pairs(&docker, "shop", &[])[0].name, second);
         for (answer, is_new, count) in [
-            (Ok(docker.clone()), true, 2),
+            (Ok(docker.clone()), true, 3),
             (Ok(docker), false, 0),
             (Err("unreadable".into()), false, 1),
         ] {
             let left = left_in_docker(
                 &("h1".into(), answer),
                 "shop",
-                &["empty".into(), "taken".into()],
+                &["empty", "taken", "reset", "newer"].map(String::from),
                 |_| is_new,
             );
             assert_eq!(left.len(), count, "{left:?}");

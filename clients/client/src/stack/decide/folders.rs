@@ -50,6 +50,25 @@ pub(super) fn add_facts(
         }
         stack.real_paths.insert(path.clone(), real.display().to_string());
     }
+    for path in old.difference(&new) {
+        let others = view
+            .source
+            .iter()
+            .chain(&first)
+            .filter(|other| !other.has_place_of(&here));
+        let copy = others
+            .filter_map(|other| Path::new(path).strip_prefix(&other.folder).ok())
+            .find_map(|inside| {
+                new.iter()
+                    .find(|own| Path::new(own) == Path::new(&here.folder).join(inside))
+            });
+        if let Some(real) = copy.and_then(|copy| stack.real_paths.get(copy)).cloned()
+            && stack.real_paths.get(path) != Some(&real)
+            && is_as_moved(view, Path::new(path), Path::new(&real))?
+        {
+            stack.real_paths.insert(path.clone(), real);
+        }
+    }
     let Some(known) = known.filter(|known| !known.folder_id.is_empty() && known.folder_id != here.folder_id)
     else {
         return Ok(());
@@ -77,6 +96,24 @@ pub(super) fn add_facts(
         judge_replaced(out, stack, name, path, folder, is_deployed && new.contains(path))?;
     }
     Ok(())
+}
+
+/// Whether a copy is as good as the moved folder: it has all files, and no service goes on writing to the original.
+fn is_as_moved(view: &ClusterView, original: &Path, copy: &Path) -> Result<bool, Halt> {
+    let running = view.deployed.iter().filter(|service| !service.is_stopped);
+    let mounts = running.flat_map(|service| service.spec.task.mounts());
+    let mut written = mounts
+        .filter(|mount| !mount.read_only)
+        .filter_map(Mount::node_path);
+    if written.any(|path| original.starts_with(&path) || Path::new(&path).starts_with(original)) {
+        return Ok(false);
+    }
+    view.whole_copies.get(original).copied().ok_or_else(|| {
+        Halt::Ask(ViewQuestion::WholeCopy {
+            original: original.into(),
+            copy: copy.into(),
+        })
+    })
 }
 
 /// Decides about one `path` of the service `name` in a project whose folder was replaced.

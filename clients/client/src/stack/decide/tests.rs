@@ -38,6 +38,9 @@ fn answer(view: &mut ClusterView, question: ViewQuestion) -> Option<&'static str
             view.folders
                 .extend(paths.into_iter().map(|path| (path, MountedFolder::default())));
         }
+        ViewQuestion::WholeCopy { original, .. } => {
+            view.whole_copies.insert(original, false);
+        }
         ViewQuestion::EarlierFolders { paths, .. } => {
             view.earlier_folders
                 .extend(paths.into_iter().map(|path| (path, EarlierFolder::Unknown)));

@@ -40,6 +40,7 @@ pub(crate) struct ClusterView {
     pub docker: Option<Vec<DockerAnswer>>,
     pub real_paths: BTreeMap<PathBuf, Option<PathBuf>>,
     pub folders: BTreeMap<PathBuf, MountedFolder>,
+    pub whole_copies: BTreeMap<PathBuf, bool>,
     pub earlier_folders: BTreeMap<String, EarlierFolder>,
 }
 
@@ -78,6 +79,11 @@ pub(crate) enum ViewQuestion {
     RealPaths(Vec<PathBuf>),
     /// Where these paths lead, and whether they have data.
     Folders(Vec<PathBuf>),
+    /// Whether `copy` has the same files as `original`.
+    WholeCopy {
+        original: PathBuf,
+        copy: PathBuf,
+    },
     /// What became of the `paths` on this `node` when a copy replaced the project's `folder`, which the source `known` describes.
     EarlierFolders {
         paths: BTreeSet<String>,

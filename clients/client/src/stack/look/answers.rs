@@ -9,6 +9,7 @@ use proto::host::ListHostNetworksRequest;
 use super::folder_facts::earlier_folder;
 use super::node_volumes::{cluster_volumes, node_volumes, wait_until_known};
 use super::takeover::{COMPARISON_LIMIT, ask_hosts, ask_own_sockets};
+use super::whole_copy::is_whole_copy;
 use crate::calls::{CallError, Client};
 use crate::stack::decide::view::{ClusterView, Halt, MountedFolder, ViewQuestion};
 use crate::stack::frontend::{Frontend, Messages, StackError};
@@ -126,6 +127,10 @@ where
                 let (target, lacks_data) = (path.canonicalize().ok(), files::lacks_data(&path));
                 view.folders.insert(path, MountedFolder { target, lacks_data });
             }
+        }
+        ViewQuestion::WholeCopy { original, copy } => {
+            let is_whole = is_whole_copy(&original, &copy).unwrap_or(false);
+            view.whole_copies.insert(original, is_whole);
         }
         ViewQuestion::EarlierFolders {
             paths,

@@ -6,7 +6,7 @@ use std::time::Duration;
 use model::compose_names::PROJECT_LABEL;
 use model::spec::{Life, STACK_LABEL, ServiceSpec};
 use proto::control::Filter;
-use proto::host::{InspectDockerRequest, ListContainersRequest, ListVolumesRequest};
+use proto::host::{DockerVolume, InspectDockerRequest, ListContainersRequest, ListVolumesRequest};
 use tokio::time::timeout;
 use tonic::{Code, Status};
 
@@ -67,7 +67,7 @@ pub(crate) async fn ask_hosts<E: CallError>(
             };
             let answers = match (ask(ANSWER_LIMIT, true).await, comparison) {
                 (Err(status), _) if !counts(&status) => Vec::new(),
-                (Ok(first), Some(limit)) if first.volumes.iter().any(|volume| !volume.copies.is_empty()) => {
+                (Ok(first), Some(limit)) if first.volumes.iter().any(was_copied) => {
                     match ask(limit, false).await {
                         Ok(compared) => vec![Ok(compared)],
                         failed => vec![Ok(first), failed],
@@ -88,6 +88,10 @@ pub(crate) async fn ask_hosts<E: CallError>(
         .into_iter()
         .flatten()
         .collect())
+}
+
+fn was_copied(volume: &DockerVolume) -> bool {
+    !(volume.copies.is_empty() && volume.removed_copies.is_empty())
 }
 
 /// What Compose has made of the project `name` through rswarm. A host that the user may not ask is left out.

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use model::Level;
+use model::object::{Object, SourceRole};
 use model::spec::{ProjectFacts, Reading, ServiceSpec, StackSource, StackSpec};
 
 use super::places::is_on_node;
@@ -61,6 +62,23 @@ impl<'a> ProjectCase<'a> {
     /// Whether the stack lacks this service.
     pub(super) fn is_new(&self, name: &str) -> bool {
         self.last.iter().all(|old| old.name != name)
+    }
+
+    /// Whether a service that the stack lacks has left it by another command than a deploy. After `down`, services come back one by one.
+    pub(super) fn was_taken_down(&self, name: &str) -> bool {
+        let is_it = |old: &Object| matches!(old, Object::Service(service) if service.spec.name == name);
+        let stack = self.state.stack(self.request.name);
+        let removal = stack.and_then(|stack| stack.history.iter().rfind(|r| r.before.iter().any(is_it)));
+        removal.is_some_and(|r| r.source_role == SourceRole::Bypassed)
+    }
+
+    /// Whether a path lies in the folder of the last deploy, and the command comes from another one.
+    pub(super) fn is_in_other_checkout(&self, path: &str) -> bool {
+        let path = Path::new(path);
+        self.known.zip(self.request.source).is_some_and(|(last, here)| {
+            let is_there = !last.folder.is_empty() && path.starts_with(&last.folder);
+            is_there && !last.has_place_of(here) && !path.starts_with(&here.folder)
+        })
     }
 
     /// Whether the command removes this orphan.

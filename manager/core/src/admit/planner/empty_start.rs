@@ -1,9 +1,10 @@
-//! The guard "no empty start": a service gets no new, empty place while data loses its mount, or lies elsewhere.
+//! The guard "no empty start": a service gets no empty place where its data was, or while that data lies elsewhere.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use model::object::WorkKind;
-use model::spec::{Reading, ServiceSpec};
+use model::spec::{ImageRef, Reading, ServiceSpec};
 
 use super::case::{ProjectCase, is_kept};
 use super::places::{self, DataPlace};
@@ -32,7 +33,7 @@ pub(super) fn check(case: &ProjectCase<'_>) -> Vec<String> {
         for was in data.iter().filter(|was| !was.is_kept_in(&mounted)) {
             let writer = &was.service.name;
             // The folder of a clone is at best a copy of unknown age.
-            let is_copy = is_foreign && was.is_folder();
+            let is_copy = was.is_folder() && (is_foreign || case.is_in_other_checkout(&was.name));
             let empty = gained.iter().find(|is| {
                 replaces(case, (was, is), &written)
                     && (is.is_empty(state, facts) || is.is_made_unseen() || (is_copy && is.is_folder()))
@@ -50,7 +51,7 @@ pub(super) fn check(case: &ProjectCase<'_>) -> Vec<String> {
             let way_on = if was.has_lost_its_node(state) {
                 "A host is a new node after a restore or a new join: check that the folder has the data, or copy it there with `rsync -a`, and add --change-origin"
             } else if is_copy {
-                "Run the command in the folder that has the data; or stop the service, copy the data with `rsync -a`, and add --change-origin"
+                "Run the command in the folder that has the data; or stop the service, and then copy the data with `rsync -a`. If the copy differs, cannot be read, or is on another host, add --change-origin"
             } else {
                 "Keep the earlier mount, name, path or image; or stop the service, and copy the data on its node: `rswarm run --rm -v OLD:/from -v NEW:/to busybox cp -a /from/. /to`"
             };
@@ -71,6 +72,42 @@ pub(super) fn check(case: &ProjectCase<'_>) -> Vec<String> {
     reasons
 }
 
+/// Names the data that an admitted deploy of a project no longer mounts.
+pub(super) fn left_behind(case: &ProjectCase<'_>) -> BTreeSet<String> {
+    let (state, deploy) = (case.state, case.request.deploy);
+    let Some(stack) = deploy.filter(|stack| stack.reading == Reading::Compose && stack.release.is_none())
+    else {
+        return BTreeSet::new();
+    };
+    let (mut data, mut mounted) = (Vec::new(), Vec::new());
+    for old in &case.last {
+        let is_sent = stack.services.iter().any(|new| new.name == old.name);
+        let is_gone = case.removes(&old.name) || state.named(Kind::Service, &old.name).is_none();
+        if is_sent || (is_gone && case.is_orphan(&old.name)) {
+            data.extend(places::written(state, stack, old));
+        } else {
+            mounted.extend(places::of(state, stack, old));
+        }
+    }
+    mounted.extend(
+        stack
+            .services
+            .iter()
+            .flat_map(|new| places::of(state, stack, new)),
+    );
+    data.retain(|was| {
+        !(was.is_kept_in(&mounted) || is_anonymous(&was.name) || was.is_empty(state, case.request.facts))
+    });
+    data.iter()
+        .map(|was| {
+            format!(
+                "the project no longer mounts {}; its data is not deleted",
+                was.describe(state)
+            )
+        })
+        .collect()
+}
+
 /// Whether a service is a workload of manifests, whose volumes a chart may rename unnoticed.
 fn has_claims(spec: &ServiceSpec) -> bool {
     spec.slots.is_ordered() || !spec.discovery.namespace.is_empty()
@@ -84,19 +121,44 @@ fn replaces(
 ) -> bool {
     let (writer, new) = (&was.service.name, is.service);
     let name = new.one_off_of().unwrap_or(&new.name);
-    let has_target = is.mount.target == was.mount.target;
-    let is_dropped =
-        has_target || (case.removes(writer) && case.state.named(Kind::Service, writer).is_some());
-    let inherits = is_dropped && case.is_new(name) && case.is_orphan(writer) && !was.is_kept_in(written);
+    let (from, to) = (Path::new(&was.mount.target), Path::new(&is.mount.target));
+    let is_at_target = from.starts_with(to) || to.starts_with(from);
+    let has_same_image = image_name(was.service) == image_name(new);
+    // A chart or a clone changes mounts that the user has not edited.
+    let is_unnoticed = has_claims(new) || case.is_foreign();
+    let succeeds = if writer == name {
+        is_at_target || is_unnoticed || !has_same_image || has_variable_in(new, to)
+    } else if !case.is_new(name) || !case.is_orphan(writer) || was.is_kept_in(written) {
+        false
+    } else if is_unnoticed {
+        is_at_target || (case.removes(writer) && case.state.named(Kind::Service, writer).is_some())
+    } else {
+        is_at_target && (!case.is_new(writer) || (has_same_image && case.was_taken_down(writer)))
+    };
     // The other mounts of a job are those of `run --volume`.
-    let is_for_data = !is.mount.read_only && (has_target || new.one_off_of().is_none());
+    let is_for_data = !is.mount.read_only && (from == to || new.one_off_of().is_none());
     let is_same_project_path = case.known.zip(case.request.source).is_some_and(|(known, here)| {
         let inside = Path::new(&is.name).strip_prefix(&here.folder);
         is.is_in_sight
             && inside.is_ok()
             && inside == Path::new(&was.name).strip_prefix(known.place_of_data().folder)
     });
-    (is_for_data && (writer == name || inherits)) || is_same_project_path
+    (is_for_data && succeeds) || is_same_project_path
+}
+
+fn image_name(spec: &ServiceSpec) -> &str {
+    ImageRef::parse(&spec.task.container.image).name
+}
+
+/// Whether a variable such as `PGDATA` sends the program into this folder.
+fn has_variable_in(spec: &ServiceSpec, folder: &Path) -> bool {
+    let mut variables = spec
+        .task
+        .container
+        .env
+        .iter()
+        .filter_map(|entry| entry.split_once('='));
+    variables.any(|(_, value)| Path::new(value).starts_with(folder))
 }
 
 /// Whether a service still writes at the target of a lost volume: that of a claim, or that of an image inside another mount.

@@ -113,6 +113,7 @@ impl ProjectWorld {
     fn spec(&self, service: &WrittenService) -> ServiceSpec {
         let mut made = spec(&format!("image{}", service.role), 1);
         (made.name, made.task.container.args) = (service.key.clone(), service.args.clone());
+        made.task.container.env = vec![format!("DATA={}0", service.target)];
         for (number, (source, read_only)) in service.sources.iter().enumerate() {
             let kind = if let Some(inside) = source.strip_prefix('.') {
                 made.task.placement.constraints = vec![format!("node.id=={}", NodeId(self.node))];
@@ -435,6 +436,31 @@ fn a_workload_gets_another_folder_of_its_claim_only_on_request() {
         let refusal = deploy_stack(&sim.state, stack, false, sim.now, &mut sim.ids).err();
         let found = refusal.map(|why| why.to_string().contains("the earlier subPath"));
         assert_eq!(found, is_refused.then_some(true), "{old} to {new}");
+    }
+}
+
+#[test]
+fn an_empty_volume_is_refused_only_where_the_program_looks_for_its_data() {
+    let mut first = with_backup(1);
+    first.services.truncate(1);
+    for (key, image, target, is_refused) in [
+        ("shop_s0", "image0", "/data0/below", true),
+        ("shop_s0", "image0:2", "/import", false),
+        ("shop_s0", "fork", "/import", true),
+        ("shop_other", "fork", "/data0/below", true),
+        ("shop_other", "fork", "/data01", false),
+    ] {
+        let (mut world, mut sim) = (first.clone(), Sim::new(2));
+        deploy(&mut sim, first.request(&first, |_| true));
+        world.services[0].key = key.into();
+        world.services[0].sources[0].0 = "shop_new".into();
+        let mut stack = world.request(&first, |_| true);
+        let container = &mut stack.services[0].task.container;
+        (container.image, container.mounts[0].target) = (image.into(), target.into());
+        let verdict = admit_deploy(&sim.state, &mut stack, true);
+        assert_eq!(verdict.is_err(), is_refused, "{key} {image} {target}");
+        let said = verdict.map_or_else(|why| why.to_string(), |warnings| warnings.concat());
+        assert!(said.contains("volume shop_v"), "{said}");
     }
 }
 
