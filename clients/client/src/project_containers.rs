@@ -17,6 +17,8 @@ use tonic::{Code, Status};
 use crate::calls::Client;
 use crate::stack;
 
+mod settings;
+
 /// Time between two looks at a task that starts.
 const POLL: Duration = Duration::from_millis(100);
 /// Longest wait for a start, beyond the stop before it. The node may have to fetch the image.
@@ -259,6 +261,7 @@ impl NamedService {
         let names = [self.service.spec.name.clone()];
         let was_running = self.tasks.iter().any(|task| runs(task) && task.is_live());
         let (changed, warnings) = match change {
+            Change::Update(update) => return self.update(client, update).await,
             _ if !self.is_whole() => return Ok(None),
             Change::Start(_) if was_running => (false, Vec::new()),
             Change::Start(_) => (true, self.start(client, Switch::Start, None, copies).await?),
@@ -286,8 +289,7 @@ impl NamedService {
             | Change::Pause(_)
             | Change::Unpause(_)
             | Change::Renew(_)
-            | Change::Rename(_)
-            | Change::Update(_) => return Ok(None),
+            | Change::Rename(_) => return Ok(None),
         };
         Ok(Some(ChangeContainerReply { changed, warnings }))
     }
@@ -328,6 +330,13 @@ impl NamedService {
         let name = &self.service.spec.name;
         let warnings =
             stack::switch_with_copies(client, std::slice::from_ref(name), how, timeout, copies).await?;
+        self.await_start(client, timeout).await?;
+        Ok(warnings)
+    }
+
+    /// Waits for the start of a task that had not started when the service was found.
+    async fn await_start(&self, client: &Client<Status>, timeout: Option<Duration>) -> Result<(), Status> {
+        let name = &self.service.spec.name;
         let is_new = |task: &Task| {
             !self
                 .tasks
@@ -347,7 +356,7 @@ impl NamedService {
         while began.elapsed() < limit {
             for task in tasks_of(client, &self.service).await? {
                 if is_new(&task) && task.has_started() {
-                    return Ok(warnings);
+                    return Ok(());
                 }
                 if is_new(&task) && task.status.state.is_terminal() && !task.status.error.is_empty() {
                     return Err(Status::failed_precondition(format!(

@@ -17,7 +17,9 @@ use model::{NetworkId, TaskId, Timestamp, check};
 pub(crate) use address::{
     free_subnet, free_vni, held_within, hidden_routes, hosts_within, is_unavoidable, overlaps,
 };
-pub(crate) use endpoint::{EndpointError, check_not_lent, check_unused, endpoint};
+pub(crate) use endpoint::{
+    EndpointError, check_ports_free, check_unused, endpoint, is_published, port_rivals,
+};
 pub(crate) use port::{free_port, ports_on};
 
 use self::address::{Search, free_address, range_of};

@@ -427,7 +427,7 @@ fn endpoints_by(state: &State, service: &Service, routing: &Routing) -> ServiceE
             .endpoint
             .ports
             .iter()
-            .filter(|p| p.mode == PublishMode::Ingress && !service.is_ended_one_off())
+            .filter(|p| p.mode == PublishMode::Ingress && crate::allocate::is_published(state, service, p))
             .cloned()
             .collect(),
         backends,

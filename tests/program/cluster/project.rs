@@ -439,8 +439,62 @@ pub(crate) fn serves_scripts(bed: &Bed) -> Outcome {
     run("restart proxy", 0)?;
     contains(&run("exec proxy cat /cert", 0)?, "renewed")?;
 
+    run("exec proxy sh -c 'echo kept >/mark'", 0)?;
+    bed.ok(1, "network create --driver overlay edge")?;
+    for (line, changes) in [
+        ("update --restart always", true),
+        ("network connect edge", true),
+        ("network connect edge", false),
+        ("network disconnect edge", true),
+    ] {
+        let said = typed(bed, 1, &folder, &format!("{line} habits-proxy-1"), 0)?;
+        equal(line, said.contains("until the next deploy"), changes)?;
+    }
+    contains(&run("exec proxy cat /mark", 0)?, "kept")?;
+
     for (flag, runs) in [("", 1), ("", 2), (" -V", 1), ("", 2)] {
         run(&format!("up{flag} --exit-code-from test test"), runs)?;
     }
-    contains(&run("up --exit-code-from web db", 137)?, "Aborting")
+    contains(&run("up --exit-code-from web db", 137)?, "Aborting")?;
+    serves_a_unit(bed)
+}
+
+/// `up --foreground` lives as long as its project. Only the first `up` makes an absolute folder.
+fn serves_a_unit(bed: &Bed) -> Outcome {
+    let (folder, data) = (bed.hosts.dir().join("unit"), bed.hosts.dir().join("appdata/unit"));
+    fs::create_dir_all(&folder)?;
+    let app = "image: 'web:v1', command: sh -c 'echo begun; exec sleep 1d', stop_signal: SIGKILL";
+    let text = format!("services: {{app: {{{app}, volumes: ['{}:/d']}}}}", data.display());
+    fs::write(folder.join("compose.yaml"), text)?;
+    let log = folder.join("log");
+    for by_signal in [true, false] {
+        let mut command = bed.host(1).command(&["up", "--foreground"]);
+        let mut up = command
+            .current_dir(&folder)
+            .stdout(fs::File::create(&log)?)
+            .spawn()?;
+        let ended = (|| {
+            until("the log", PATIENCE, || {
+                Ok(is(fs::read_to_string(&log)?.contains("begun"), true))
+            })?;
+            if by_signal {
+                Command::new("sh")
+                    .args(["-c", &format!("kill {}", up.id())])
+                    .status()?;
+            } else {
+                typed(bed, 1, &folder, "compose stop", 0)?;
+            }
+            until("the end of up", PATIENCE, || {
+                Ok(is(up.try_wait()?.is_some(), true))
+            })
+        })();
+        up.kill()?;
+        let status = up.wait()?;
+        ended?;
+        equal("the exit code", status.code(), Some(0))?;
+        equal("running tasks", bed.running(1, "unit_app")?.len(), 0)?;
+    }
+    fs::remove_dir(&data)?;
+    contains(&typed(bed, 1, &folder, "compose create", 0)?, "mount its disk")?;
+    equal("the folder is back", data.exists(), false)
 }

@@ -11,6 +11,7 @@ use crate::daemon::Daemon;
 use crate::error::ApiError;
 use crate::http::request::{JsonBody, Path};
 use crate::http::uninterrupted::uninterrupted;
+use client::project_containers::NamedService;
 use client::spec::{self, decode};
 
 #[derive(Default, Deserialize)]
@@ -38,6 +39,14 @@ async fn joinable(daemon: &Daemon, reference: &str) -> Result<(String, String), 
     }
 }
 
+/// The answer after a change of a service. It has no place for warnings.
+fn logged(container: &str, warnings: &[String]) -> StatusCode {
+    for warning in warnings {
+        tracing::warn!(container, "{warning}");
+    }
+    StatusCode::OK
+}
+
 /// `POST /networks/{id}/connect`.
 pub(super) async fn connect(
     Extension(daemon): Extension<Daemon>,
@@ -49,11 +58,17 @@ pub(super) async fn connect(
         let (name, id) = joinable(&daemon, &id).await?;
         let mut wanted = spec::endpoint(&name, &body)?;
         wanted.network.network = id;
+        let found = containers::find(&daemon, &request.container).await?;
         let request = ConnectContainerRequest {
-            container: containers::find(&daemon, &request.container).await?.id,
+            container: found.id.clone(),
             network: Some(wanted.network),
             links: wanted.links,
         };
+        if let Some(named) = NamedService::of(&daemon.with_errors(), &found.id, Some(&found)).await?
+            && let Some(warnings) = named.connect(&daemon.with_errors(), &request).await?
+        {
+            return Ok(logged(&found.id, &warnings));
+        }
         daemon.host().connect_container(request).await?;
         Ok(StatusCode::OK)
     })
@@ -70,11 +85,17 @@ pub(super) async fn disconnect(
     uninterrupted(async move {
         // The configuration of the container contains names.
         let (name, _) = joinable(&daemon, &id).await?;
+        let found = containers::find(&daemon, &request.container).await?;
         let request = DisconnectContainerRequest {
-            container: containers::find(&daemon, &request.container).await?.id,
+            container: found.id.clone(),
             network: name,
             force: request.force,
         };
+        if let Some(named) = NamedService::of(&daemon.with_errors(), &found.id, Some(&found)).await?
+            && let Some(warnings) = named.disconnect(&daemon.with_errors(), &request.network).await?
+        {
+            return Ok(logged(&found.id, &warnings));
+        }
         daemon.host().disconnect_container(request).await?;
         Ok(StatusCode::OK)
     })

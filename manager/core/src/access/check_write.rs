@@ -12,7 +12,7 @@ use super::policy::{allows, is_confined};
 use super::verdict::PolicyVerdict;
 use super::visible::{lacks_role, stack_of};
 use super::{backups, quotas, sharing, violations};
-use crate::admit::Refusal;
+use crate::admit::{Refusal, RefusalKind};
 use crate::network::routes;
 use crate::state::volumes::owner;
 use crate::state::{State, stack_of_service};
@@ -83,7 +83,52 @@ pub fn check_write(before: &State, txn: &Txn, rights: &Rights, needs: Role) -> R
         }
         verdict.close(*stack, "change the request")?;
     }
+    check_taken_ports(before, &after, rights, &changes.items)?;
     quotas::check(before, &after, rights, &changes.items)
+}
+
+/// Whoever takes the port of a stopped service gets its clients and blocks its start. So that needs the right to change it.
+fn check_taken_ports(
+    before: &State,
+    after: &State,
+    rights: &Rights,
+    changes: &[Change],
+) -> Result<(), Refusal> {
+    let conflicts = routes::new_port_conflicts(before, after, &|service| service.is_stopped);
+    let mut taken = Vec::from_iter(
+        conflicts
+            .into_keys()
+            .filter_map(|(key, port)| Some((after.object(key)?, port))),
+    );
+    for change in changes {
+        let Some(Object::Service(service)) = &change.after else {
+            continue;
+        };
+        for port in &service.endpoint.ports {
+            if before
+                .service(service.id)
+                .is_none_or(|was| !was.endpoint.ports.contains(port))
+            {
+                let rivals = crate::allocate::port_rivals(after, &service.spec, port);
+                taken.extend(
+                    rivals
+                        .into_iter()
+                        .map(|rival| (Object::Service(rival.clone()), port.published)),
+                );
+            }
+        }
+    }
+    for (rival, port) in taken {
+        if matches!(rival, Object::Service(_)) && require_for(after, rights, Role::Deploy, &rival).is_err() {
+            return Err(Refusal::new(
+                RefusalKind::AlreadyExists,
+                format!(
+                    "E_PORT_IN_USE: port {port} belongs to a service outside your stacks: choose another one, or ask an administrator"
+                ),
+            ));
+        }
+    }
+    Ok(())
 }
 
 /// Tells a user who has forgotten the label of a new object how it gets into a stack.

@@ -223,6 +223,38 @@ fn with_bind() -> Sim {
 }
 
 #[test]
+fn only_a_user_who_may_change_a_stopped_service_takes_its_port() {
+    let mut sim = Sim::new(2);
+    sim.write_at(Level::OURS);
+    let [blog, shop] = ["blog", "shop"].map(|name| {
+        let mut own = stack(name);
+        own.services[0].endpoint.ports.push(model::spec::PortSpec {
+            name: String::new(),
+            protocol: model::spec::Protocol::Tcp,
+            published: 8080,
+            target: 80,
+            mode: model::spec::PublishMode::Ingress,
+            host_ip: String::new(),
+            proxy: false,
+        });
+        own
+    });
+    assert_eq!(sim.deploy_as("admin", &blog), "");
+    sim.admit(admit::switch_services(
+        &sim.state,
+        &["blog_web".to_owned()],
+        admit::Switch::Stop,
+        sim.now,
+    ));
+    sim.allow("shop", vec![S::Port.with("8080/tcp")]);
+    says(
+        sim.deploy_as("deploy:shop", &shop),
+        "port 8080/tcp is not available",
+    );
+    assert_eq!(sim.deploy_as("deploy:shop deploy:blog", &shop), "");
+}
+
+#[test]
 fn a_rollback_skips_a_change_of_rights_and_restores_those_of_its_target() {
     for (first, second, words) in [
         ("admin", "deploy:shop", "web now under the policy"),

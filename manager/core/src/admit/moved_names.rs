@@ -55,8 +55,12 @@ pub(super) fn prepare(
         }
     }
     for own in sent {
-        let Some(Key::Service(id)) = scratch.named(crate::state::Kind::Service, &own.name) else { continue };
-        let Some(old) = scratch.service(id).cloned() else { continue };
+        let Some(Key::Service(id)) = scratch.named(crate::state::Kind::Service, &own.name) else {
+            continue;
+        };
+        let Some(old) = scratch.service(id).cloned() else {
+            continue;
+        };
         let moves = |port: &PortSpec| {
             let asks = |spec: &ServiceSpec, number: u16| {
                 spec.endpoint

@@ -21,7 +21,7 @@ use super::{
 use crate::allocate;
 use crate::network::routes::authorities;
 use crate::nodes::node_health::heartbeat_for;
-use crate::orchestrate::{holds_slot, revision, route_ports};
+use crate::orchestrate::{holds_slot, only_restarts, revision, route_ports};
 use crate::stacks::way_back::common_place;
 use crate::state::volumes::{host_name, node_argument};
 use crate::state::{Kind, Scratch, State};
@@ -95,6 +95,7 @@ pub(super) fn insert(
     let id = ServiceId::new(ids);
     allocate::check_unused(scratch, &spec, &Endpoint::default())?;
     let endpoint = allocate::endpoint(scratch, &spec, id, &Endpoint::default())?;
+    warnings.extend(taken_port(scratch, &spec, &Endpoint::default()));
     let job = job::begins(scratch, &spec, now)?;
     warn(scratch, &spec, warnings);
     let meta = Meta {
@@ -218,6 +219,20 @@ fn warn(state: &State, spec: &ServiceSpec, warnings: &mut Vec<String>) {
     }
 }
 
+/// The warning for a spec that takes a port of a stopped service. A job of `compose run` soon gives it back.
+fn taken_port(state: &State, spec: &ServiceSpec, have: &Endpoint) -> Option<String> {
+    let is_new = |port: &&PortSpec| spec.one_off_of().is_none() && !have.ports.contains(port);
+    spec.endpoint.ports.iter().filter(is_new).find_map(|port| {
+        let rival = allocate::port_rivals(state, spec, port)
+            .into_iter()
+            .find(|s| s.is_stopped)?;
+        Some(format!(
+            "service {} takes port {} from the stopped service {}: only one of them can run at a time",
+            spec.name, port.published, rival.spec.name
+        ))
+    })
+}
+
 /// The warning for an update whose failure would start the old image on the data of the new one.
 fn rollback_risk(old: &ServiceSpec, new: &ServiceSpec) -> Option<String> {
     let place = common_place(old, new)?;
@@ -246,6 +261,12 @@ pub fn update_service(
     let mut scratch = Scratch::new(state);
     let mut warnings = Vec::new();
     change(&mut scratch, id, spec, now, &mut warnings)?;
+    if scratch
+        .service(id)
+        .is_some_and(|new| only_reconnects(state, service, &new.spec))
+    {
+        scratch.edit_service(id, |s| s.restart_version = Some(s.spec_version));
+    }
     // A repeated `docker stack deploy` sends each job of the stack as it is. Other rights of its user make it no other job.
     let is_repeated = |spec: &ServiceSpec| {
         let mut spec = spec.clone();
@@ -276,6 +297,18 @@ pub fn update_service(
         warnings,
         ..Admitted::new(scratch, vec![Key::Service(id)])
     })
+}
+
+/// Whether an update changes only the networks of the containers of a Compose service. As in Docker, these keep their files.
+fn only_reconnects(state: &State, old: &Service, new: &ServiceSpec) -> bool {
+    let mut task = old.spec.task.clone();
+    task.networks.clone_from(&new.task.networks);
+    state.level() >= Level::RECONNECTS
+        && task.life() == model::spec::Life::Compose
+        && !new.mode.is_job()
+        && task == new.task
+        && task != old.spec.task
+        && (only_restarts(old) || state.tasks_of_service(old.id).any(|t| old.is_current(t)))
 }
 
 /// Finds a service by its name or id, and refuses the request if the service has another version than `expected`.
@@ -360,6 +393,7 @@ pub(super) fn change(
     }
     allocate::check_unused(scratch, &spec, &service.endpoint)?;
     let endpoint = allocate::endpoint(scratch, &spec, id, &service.endpoint)?;
+    warnings.extend(taken_port(scratch, &spec, &service.endpoint));
     warn(scratch, &spec, warnings);
     if spec.mode.is_job() {
         return job::change(scratch, &service, spec, endpoint, now);

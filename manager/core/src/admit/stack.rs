@@ -551,7 +551,9 @@ impl<'a> StackUpdate<'a> {
         let Some(holder) = holder else { return refusal };
         let name = &holder.spec.name;
         let text = if kept.contains(name) {
-            format!("{refusal}. `rswarm compose down SERVICE` frees the ports of {name}, and keeps its volumes")
+            format!(
+                "{refusal}. `rswarm compose down SERVICE` frees the ports of {name}, and keeps its volumes"
+            )
         } else {
             format!(
                 "{refusal}. Service {name} is not in the files any more: with all files of the stack, --remove-orphans (or --prune) removes it, and frees its ports"

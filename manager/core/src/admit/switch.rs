@@ -231,7 +231,7 @@ pub(super) fn start(scratch: &mut Scratch, id: ServiceId, now: Timestamp) -> Res
     else {
         return Ok(());
     };
-    crate::allocate::check_not_lent(scratch, &found)?;
+    crate::allocate::check_ports_free(scratch, &found)?;
     let (mut runs, mut update) = (found.job.clone(), found.update.clone());
     if let Some(runs) = &mut runs {
         // A schedule does not make up for the time of the stop.
@@ -255,10 +255,14 @@ pub(super) fn start(scratch: &mut Scratch, id: ServiceId, now: Timestamp) -> Res
     {
         update.started_at = now;
     }
+    let before = (!found.endpoint.ports.is_empty()).then(|| State::clone(scratch));
     scratch.edit_service(id, |s| {
         (s.is_stopped, s.started_at, s.job, s.update) = (false, Some(now), runs, update);
         s.stop_timeout = None;
     });
+    if let Some(before) = before {
+        crate::network::routes::check_ports(&before, scratch)?;
+    }
     Ok(())
 }
 

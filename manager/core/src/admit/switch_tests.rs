@@ -43,6 +43,50 @@ fn switch(sim: &mut Sim, switch: Switch) {
     sim.run(30);
 }
 
+fn publishing(name: &str, published: u16) -> ServiceSpec {
+    let mut made = spec("a", 1);
+    made.name = name.into();
+    made.endpoint.ports.push(model::spec::PortSpec {
+        name: String::new(),
+        protocol: model::spec::Protocol::Tcp,
+        published,
+        target: 80,
+        mode: model::spec::PublishMode::Ingress,
+        host_ip: String::new(),
+        proxy: false,
+    });
+    made
+}
+
+#[test]
+fn a_stopped_service_holds_no_port_and_starts_when_it_is_free() {
+    let mut sim = sim();
+    let published = |sim: &Sim| crate::assignments::endpoints(&sim.state, sim.web()).ports.len();
+    sim.create(publishing("web", 8080));
+    switch(&mut sim, Switch::Stop);
+    assert_eq!(published(&sim), 0);
+    sim.create(publishing("page", 8080));
+    sim.update(|spec| spec.task.force_update += 1);
+    let refused = switch_services(&sim.state, &["web".to_owned()], Switch::Start, sim.now);
+    assert!(refused.is_err_and(|refusal| refusal.to_string().contains("service page: stop it first")));
+    sim.admit(switch_services(
+        &sim.state,
+        &["page".to_owned()],
+        Switch::Stop,
+        sim.now,
+    ));
+    switch(&mut sim, Switch::Start);
+    assert_eq!(published(&sim), 1);
+}
+
+#[test]
+fn two_services_swap_their_ports_in_one_deploy() {
+    let mut sim = sim();
+    up(&mut sim, &[publishing("web", 8080), publishing("api", 8081)]);
+    up(&mut sim, &[publishing("web", 8081), publishing("api", 8080)]);
+    assert_eq!(sim.web().endpoint.ports[0].published, 8081);
+}
+
 fn with_migration(image: &str) -> [ServiceSpec; 2] {
     let (mut migrate, mut web) = (spec("exit", 1), spec(image, 1));
     (migrate.name, migrate.task.restart.condition) = ("migrate".into(), RestartCondition::OnFailure);

@@ -101,7 +101,7 @@ fn holder<'a>(
     };
     state
         .services()
-        .filter(|s| s.id != id && !lends_ports(state, s, spec))
+        .filter(|s| s.id != id && !leaves_ports_to(state, s, spec))
         .find(|s| s.endpoint.ports.iter().any(|p| clash(s, p)) || by_tasks(s))
 }
 
@@ -116,20 +116,66 @@ fn are_related(one: &ServiceSpec, other: &ServiceSpec) -> bool {
     one == other
 }
 
-/// Whether `spec` may publish the ports of `holder`. A service and its jobs take turns, and no other service gets their ports.
-fn lends_ports(state: &State, holder: &Service, spec: &ServiceSpec) -> bool {
+/// Whether `spec` may publish the ports of `holder`. At the lower level, only a service and its jobs take turns.
+fn leaves_ports_to(state: &State, holder: &Service, spec: &ServiceSpec) -> bool {
     (holder.is_stopped || holder.is_ended_one_off())
-        && are_related(&holder.spec, spec)
-        && state.level() >= Level::LENT_PORTS
+        && (state.level() >= Level::FREED_PORTS
+            || (state.level() >= Level::LENT_PORTS && are_related(&holder.spec, spec)))
 }
 
-/// Checks that a service which starts has not lent a port.
-pub(crate) fn check_not_lent(state: &State, service: &Service) -> Result<(), EndpointError> {
+/// Whether nodes publish a port of a service. The tasks of a stopped one can finish their requests, unless the port is taken.
+pub(crate) fn is_published(state: &State, service: &Service, port: &PortSpec) -> bool {
+    let is_ending = || {
+        state
+            .tasks_of_service(service.id)
+            .any(|t| t.has_started() && !t.status.state.is_terminal())
+    };
+    !service.is_ended_one_off()
+        && (service.holds_ports(state.level())
+            || (is_ending() && holder(state, &service.spec, service.id, port).is_none()))
+}
+
+/// The other services that cannot run while `spec` publishes `port`.
+pub(crate) fn port_rivals<'a>(
+    state: &'a State,
+    spec: &ServiceSpec,
+    port: &PortSpec,
+) -> Vec<&'a Arc<Service>> {
+    let is_rival = |other: &&Arc<Service>| {
+        let clashes = |p: &PortSpec| check::ports_clash((&other.spec, p), (spec, port), state.level());
+        port.published != 0 && other.spec.name != spec.name && other.endpoint.ports.iter().any(clashes)
+    };
+    state.services().filter(is_rival).collect()
+}
+
+/// Checks that a service which starts can have its ports again. Programs count only where it ran, so that no other host keeps it stopped.
+pub(crate) fn check_ports_free(state: &State, service: &Service) -> Result<(), EndpointError> {
     for port in &service.endpoint.ports {
-        if let Some(user) = holder(state, &service.spec, service.id, port)
-            .filter(|user| are_related(&user.spec, &service.spec))
+        if let Some(user) = holder(state, &service.spec, service.id, port) {
+            return Err(EndpointError::Taken {
+                service: service.spec.name.clone(),
+                port: port.published,
+                protocol: port.protocol,
+                holder: user.spec.name.clone(),
+                way_out: "stop it first, or choose another port",
+            });
+        }
+        if port.mode == PublishMode::Ingress
+            && !service.holds_ports(state.level())
+            && let Some(last) = state
+                .tasks_of_service(service.id)
+                .max_by_key(|t| t.meta.created_at)
+            && let Some(node) = last.node.and_then(|id| state.node(id))
+            && !node.status.is_silent()
+            && let Some(used) = host_ports::in_use(node, port)
         {
-            return Err(taken(&service.spec, port, user));
+            return Err(EndpointError::InUse {
+                service: service.spec.name.clone(),
+                port: port.published,
+                protocol: port.protocol,
+                node: node.description.hostname.clone(),
+                program: host_ports::name(used),
+            });
         }
     }
     Ok(())
@@ -146,8 +192,8 @@ fn taken(spec: &ServiceSpec, port: &PortSpec, holder: &Service) -> EndpointError
             holder.is_stopped || holder.is_ended_one_off(),
         ) {
             (true, false) => "stop it first, or choose another port",
-            (true, true) => "raise the feature level with `rswarm swarm update --level newest`",
-            (false, _) => "choose another port",
+            (_, true) => "raise the feature level with `rswarm swarm update --level newest`",
+            (false, false) => "choose another port",
         },
     }
 }
@@ -226,9 +272,11 @@ pub(crate) fn endpoint(
     if let Some(problem) = problems.into_iter().next() {
         return Err(EndpointError::Invalid(problem));
     }
+    // A stopped service is checked at its start.
+    let holds_ports = state.service(id).is_none_or(|own| own.holds_ports(state.level()));
     for port in &ports {
         check_not_of_cluster(state, spec, port)?;
-        if let Some(holder) = holder(state, spec, id, port) {
+        if holds_ports && let Some(holder) = holder(state, spec, id, port) {
             return Err(taken(spec, port, holder));
         }
     }

@@ -221,16 +221,26 @@ fn check_together(before: &State, after: &State, changed: &[ServiceId]) -> Resul
 
 /// Checks that no service or program takes the ports of a proxy in `after`, unless it does so in `before`.
 pub(crate) fn check_ports(before: &State, after: &State) -> Result<(), RouteError> {
-    let mut conflicts = port_conflicts(after);
-    if !conflicts.is_empty() {
-        let known = port_conflicts(before);
-        conflicts.retain(|holder, _| !known.contains_key(holder));
-    }
+    let conflicts = new_port_conflicts(before, after, &|service| service.holds_ports(after.level()));
     conflicts.into_values().next().map_or(Ok(()), Err)
 }
 
+/// The conflicts with a proxy that `before` lacks, among nodes and the services that pass `counts`.
+pub(crate) fn new_port_conflicts(
+    before: &State,
+    after: &State,
+    counts: &dyn Fn(&Service) -> bool,
+) -> BTreeMap<(Key, u16), RouteError> {
+    let mut conflicts = port_conflicts(after, counts);
+    if !conflicts.is_empty() {
+        let known = port_conflicts(before, counts);
+        conflicts.retain(|holder, _| !known.contains_key(holder));
+    }
+    conflicts
+}
+
 /// The services and nodes that take a port from a proxy, each with that port.
-fn port_conflicts(state: &State) -> BTreeMap<(Key, u16), RouteError> {
+fn port_conflicts(state: &State, counts: &dyn Fn(&Service) -> bool) -> BTreeMap<(Key, u16), RouteError> {
     let mut conflicts = BTreeMap::new();
     if !state.has_health_path() && !state.services().any(|s| s.spec.has_routes()) {
         return conflicts;
@@ -258,7 +268,7 @@ fn port_conflicts(state: &State) -> BTreeMap<(Key, u16), RouteError> {
                 p.collides(&needed, state.level())
                     && (p.mode == PublishMode::Ingress || nodes.iter().any(may_run_there))
             };
-            if service.spec.endpoint.ports.iter().any(takes) {
+            if counts(service) && service.spec.endpoint.ports.iter().any(takes) {
                 let (key, service) = (Key::Service(service.id), service.spec.name.clone());
                 conflicts.insert((key, port), RouteError::Published { port, service });
             }

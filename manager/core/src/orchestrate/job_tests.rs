@@ -667,6 +667,7 @@ fn a_service_and_its_one_off_jobs_take_turns_with_a_port() {
                 proxy: false,
             });
         }
+        sim.write_at(model::Level::LENT_PORTS);
         run.name = "run".into();
         run.labels.insert(ONE_OFF_LABEL.into(), beside.into());
         sim.create(web);

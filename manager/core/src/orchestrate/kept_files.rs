@@ -31,6 +31,10 @@ pub(super) fn unreplaced(tasks: &[Arc<Task>]) -> Option<&Arc<Task>> {
 pub(super) fn has_same_container(old: &TaskSpec, new: &TaskSpec) -> bool {
     let mut new = new.clone();
     new.force_update = old.force_update;
+    // `network connect` is a restart too.
+    if old.life() == Life::Compose {
+        new.networks.clone_from(&old.networks);
+    }
     // A restart renews the copies of files.
     for (own, was) in new.containers_mut().zip(old.containers()) {
         own.secrets.clone_from(&was.secrets);

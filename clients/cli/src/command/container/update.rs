@@ -4,7 +4,7 @@ use model::Bytes;
 use proto::host::change_container_request::Change;
 use proto::host::{ContainerDetails, ContainerRequest, RestartPolicy, UpdateContainer};
 
-use super::change::change;
+use super::change::{change, change_service};
 use super::flags::{ResourceFlags, restart, total_swap};
 use super::targets::{AT_ONCE, Targets, each};
 use crate::client::{Client, Fail};
@@ -32,7 +32,10 @@ pub(crate) async fn update(client: &Client, args: UpdateArgs) -> Result<u8, Fail
         ));
     }
     let call = async |name: &str| {
-        let mut located = args.targets.locate(client, name).await?;
+        let wanted = Change::Update(message(&args, None)?);
+        let Some(mut located) = change_service(client, &args.targets, name, &wanted).await? else {
+            return Ok(Some(name.to_owned()));
+        };
         let request = ContainerRequest {
             container: located.container.clone(),
         };

@@ -3,10 +3,11 @@
 use std::net::{Ipv4Addr, Ipv6Addr};
 
 use client::docker::host_subnets;
+use client::project_containers::NamedService;
 use model::Timestamp;
 use model::spec::{NetworkAttachment, NetworkSpec};
 use proto::host::{
-    ConnectContainerRequest, DisconnectContainerRequest, HostNetwork, HostNetworkRequest,
+    ConnectContainerRequest, ContainerRequest, DisconnectContainerRequest, HostNetwork, HostNetworkRequest,
     ListHostNetworksRequest,
 };
 use serde_json::{Value, json};
@@ -121,6 +122,19 @@ pub(super) async fn remove(client: &Client, reference: &str) -> Result<(), Fail>
     Ok(())
 }
 
+/// The service for which the name of a container stands. A single container of this host comes first.
+async fn service_of(client: &Client, name: &str) -> Result<Option<NamedService>, Fail> {
+    let request = ContainerRequest {
+        container: name.into(),
+    };
+    let own = match client.host().find_container(request).await {
+        Ok(found) => Some(found.into_inner()),
+        Err(status) if status.code() == Code::NotFound => None,
+        Err(_) => return Ok(None),
+    };
+    Ok(NamedService::of(&client.with_errors(), name, own.as_ref()).await?)
+}
+
 pub(super) async fn connect(client: &Client, args: ConnectArgs) -> Result<(), Fail> {
     let network = NetworkAttachment {
         network: model::NetworkId::NIL,
@@ -139,6 +153,12 @@ pub(super) async fn connect(client: &Client, args: ConnectArgs) -> Result<(), Fa
         }),
         ..ConnectContainerRequest::default()
     };
+    if let Some(named) = service_of(client, &request.container).await?
+        && let Some(warnings) = named.connect(&client.with_errors(), &request).await?
+    {
+        warnings.iter().for_each(|text| render::warn(text));
+        return Ok(());
+    }
     client.host().connect_container(request).await?;
     Ok(())
 }
@@ -149,6 +169,12 @@ pub(super) async fn disconnect(client: &Client, args: DisconnectArgs) -> Result<
         network: args.network,
         force: args.force,
     };
+    if let Some(named) = service_of(client, &request.container).await?
+        && let Some(warnings) = named.disconnect(&client.with_errors(), &request.network).await?
+    {
+        warnings.iter().for_each(|text| render::warn(text));
+        return Ok(());
+    }
     client.host().disconnect_container(request).await?;
     Ok(())
 }
