@@ -439,7 +439,7 @@ pub(crate) fn serves_scripts(bed: &Bed) -> Outcome {
     run("restart proxy", 0)?;
     contains(&run("exec proxy cat /cert", 0)?, "renewed")?;
 
-    run("exec proxy sh -c 'echo kept >/mark'", 0)?;
+    run("exec proxy busybox cp /cert /mark", 0)?;
     bed.ok(1, "network create --driver overlay edge")?;
     for (line, changes) in [
         ("update --restart always", true),
@@ -450,7 +450,7 @@ pub(crate) fn serves_scripts(bed: &Bed) -> Outcome {
         let said = typed(bed, 1, &folder, &format!("{line} habits-proxy-1"), 0)?;
         equal(line, said.contains("until the next deploy"), changes)?;
     }
-    contains(&run("exec proxy cat /mark", 0)?, "kept")?;
+    contains(&run("exec proxy cat /mark", 0)?, "renewed")?;
 
     for (flag, runs) in [("", 1), ("", 2), (" -V", 1), ("", 2)] {
         run(&format!("up{flag} --exit-code-from test test"), runs)?;
