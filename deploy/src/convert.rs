@@ -41,7 +41,7 @@ pub(crate) use context::{derived_name, object_name, short_hash};
 pub(crate) use project_paths::OtherWriters;
 pub(crate) use validate::validate;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use model::NodeId;
 use model::spec::{Reading, StackSpec};
@@ -61,6 +61,8 @@ pub struct Converted {
     pub image_mounts: Vec<ImageMounts>,
     /// The services that only absolute paths or devices tie to a node, by name. Each has the project's node if that has one of them.
     pub path_nodes: BTreeMap<String, Option<NodeId>>,
+    /// The absolute folders that the project's node lacks, and that Compose would make. The deploy makes each, or warns of it.
+    pub missing_folders: BTreeSet<String>,
 }
 
 pub(crate) fn convert(
@@ -109,7 +111,7 @@ pub(crate) fn convert(
         ..StackSpec::default()
     };
     let mut image_mounts = Vec::new();
-    let mut path_nodes = BTreeMap::new();
+    let (mut path_nodes, mut missing_folders) = (BTreeMap::new(), BTreeSet::new());
     if let Some(at) = file.kubernetes.filter(|_| reading == Reading::Swarm) {
         let message = "Docker's stacks lack keys that such a file needs: deploy it with `rswarm up`";
         stack.report.problem(at, "rules", message);
@@ -120,7 +122,7 @@ pub(crate) fn convert(
             .extend(services.map(|(service, spec)| ImageMounts::of_service(namespace, service, spec)));
         aliases::add(&mut spec.services, &mut stack);
         data::replace_empty_secrets(&mut spec, &stack);
-        path_nodes = project_paths::settle(&mut spec, others, &mut stack);
+        (path_nodes, missing_folders) = project_paths::settle(&mut spec, others, &mut stack);
         (spec.services.iter_mut())
             .flat_map(|service| service.task.containers_mut())
             .for_each(literal::protect);
@@ -130,5 +132,6 @@ pub(crate) fn convert(
         images,
         image_mounts,
         path_nodes,
+        missing_folders,
     }
 }

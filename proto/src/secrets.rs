@@ -283,7 +283,7 @@ classify! {
     types::Secret { id, meta, spec, owner, is_earlier }
     types::Config { id, meta, spec, owner, is_earlier }
     types::DeployRecord { revision, index, kind, result, stage, started_at_ms, ended_at_ms, cause, author: nothing, awaited, blamed, back_to, leaves_faults, is_atomic, may_go_back, time_limit_ns, way_back }
-    types::Stack { id, meta, name, oldest, results, history: nothing, pruned, steps: nothing, passed_hooks, manual_files }
+    types::Stack { id, meta, name, oldest, results, history: nothing, pruned, steps: nothing, passed_hooks, home, manual_files }
     types::Certificate {
         id, meta, name, issued: nothing, order: nothing, dns_value: nothing, method, failure: nothing, is_renewal_requested,
         unused_since_ms, spares: nothing

@@ -10,6 +10,7 @@ mod events;
 mod exec;
 mod exec_registry;
 mod find;
+mod folders;
 mod images;
 mod lifecycle;
 mod lists;
@@ -564,6 +565,13 @@ impl Host for HostService {
         docker::inspect(self, request.into_inner())
             .await
             .map(Response::new)
+    }
+
+    async fn make_folders(
+        &self,
+        request: Request<w::MakeFoldersRequest>,
+    ) -> Result<Response<w::MakeFoldersReply>, Status> {
+        folders::make(request.into_inner()).await.map(Response::new)
     }
 
     async fn import_volumes(

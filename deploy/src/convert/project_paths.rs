@@ -54,12 +54,12 @@ impl OtherWriters {
 }
 
 /// Replaces the mounts that travel, and binds the other users of the project's paths to its node. Returns
-/// [`super::Converted::path_nodes`].
+/// [`super::Converted::path_nodes`] and [`super::Converted::missing_folders`].
 pub(super) fn settle(
     spec: &mut StackSpec,
     others: &OtherWriters,
     stack: &mut StackContext<'_>,
-) -> BTreeMap<String, Option<NodeId>> {
+) -> (BTreeMap<String, Option<NodeId>>, BTreeSet<String>) {
     let mounts = spec.services.iter().flat_map(|service| service.task.mounts());
     let mut paths = ProjectPaths {
         written: mounts
@@ -70,12 +70,13 @@ pub(super) fn settle(
         luggage: Luggage::default(),
         has_named_socket: false,
         path_nodes: BTreeMap::new(),
+        missing_folders: BTreeSet::new(),
     };
     for (service, spec) in stack.file.services.iter().zip(&mut spec.services) {
         paths.of_service(service, spec, stack);
     }
     paths.luggage.store(spec, stack);
-    paths.path_nodes
+    (paths.path_nodes, paths.missing_folders)
 }
 
 struct ProjectPaths {
@@ -84,6 +85,7 @@ struct ProjectPaths {
     luggage: Luggage,
     has_named_socket: bool,
     path_nodes: BTreeMap<String, Option<NodeId>>,
+    missing_folders: BTreeSet<String>,
 }
 
 impl ProjectPaths {
@@ -162,7 +164,7 @@ impl ProjectPaths {
                 !is_of_project || is_placed
             };
             if is_on_each_node {
-                self.check_on_each_node(&mount, entry, stack);
+                self.check_on_each_node(&mount, entry, is_placed, stack);
                 container.mounts.push(mount);
                 continue;
             }
@@ -223,7 +225,13 @@ impl ProjectPaths {
 
     /// Warns about a path that each node of the service must have. Nodes do not create it unless the file says so, because an
     /// empty folder on another node would look like lost data.
-    fn check_on_each_node(&mut self, mount: &Mount, entry: Mounted<'_>, stack: &mut StackContext<'_>) {
+    fn check_on_each_node(
+        &mut self,
+        mount: &Mount,
+        entry: Mounted<'_>,
+        is_placed: bool,
+        stack: &mut StackContext<'_>,
+    ) {
         let MountKind::Bind {
             source,
             create_source,
@@ -238,6 +246,17 @@ impl ProjectPaths {
                 stack.report.warn(entry.mount.at, &entry.path(), message);
             }
         } else if !create_source && is_missing(source, stack) {
+            let is_open = matches!(
+                entry.mount.kind,
+                ComposeMountKind::Bind {
+                    create_host_path: None,
+                    ..
+                }
+            );
+            if is_open && !is_placed && stack.acts_as_compose() && Mount::may_become_folder(source) {
+                self.missing_folders.insert(source.clone());
+                return;
+            }
             let message = format!(
                 "{source} does not exist on this node: create it on each node that may run the service"
             );

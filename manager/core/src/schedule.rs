@@ -8,6 +8,7 @@ mod generic;
 mod homes;
 pub(crate) mod managers;
 mod preempt;
+mod project;
 pub mod quota;
 pub(crate) mod rebalance;
 pub(crate) mod spread;
@@ -180,8 +181,10 @@ fn place(
                 unregistered,
                 kept: &room.kept,
             };
-            // A new leader or a restarted daemon must not cost a task its files.
-            let awaited = node_with_files(scratch, task).filter(|node| unregistered.contains(node));
+            // A new leader or a restarted daemon must not cost a task its files or its node.
+            let awaited = node_with_files(scratch, task)
+                .or_else(|| project::present_node(scratch, task, &load))
+                .filter(|node| unregistered.contains(node));
             if awaited.and_then(|id| scratch.node(id)).is_some_and(|node| {
                 filter::check_by(scratch, node, task, &filter::Requirements::of(scratch, task)).is_none()
             }) {
@@ -195,7 +198,10 @@ fn place(
             } else {
                 homes::VolumeNeeds::after(scratch, task, &[])
             };
-            let plain = is_ordinary && needs.is_free() && task.files_from.is_none();
+            let plain = is_ordinary
+                && needs.is_free()
+                && task.files_from.is_none()
+                && project::preferred_nodes(scratch, task, &load) == [None, None];
             let known = like
                 .take()
                 .filter(|known| plain && have_equal_requirements(&known.task, task));
@@ -448,7 +454,9 @@ impl NodeChoice {
             return choice;
         }
         let preferred = node_with_files(state, &choice.task).or(choice.asked.volumes.preferred);
-        if preferred.is_some_and(|node| choice.add(state, closed, node, false, load)) {
+        let [present, home] = project::preferred_nodes(state, &choice.task, load);
+        let mut preferred = [preferred, present, home].into_iter().flatten();
+        if preferred.any(|node| choice.add(state, closed, node, false, load)) {
             return choice;
         }
         choice.known.extend(load.nodes());

@@ -44,6 +44,8 @@ pub struct Stack {
     pub steps: Option<Arc<super::DeploySteps>>,
     /// The hooks that have completed for the present workloads. No service waits for a later run of them.
     pub passed_hooks: Vec<String>,
+    /// The node on which an administrator first ran `up`. The services of a Compose project begin there.
+    pub home: Option<crate::NodeId>,
 }
 
 /// One change of a stack. It stores what the change replaced, so the managers find an earlier stack by undoing the

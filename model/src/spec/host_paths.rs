@@ -24,6 +24,17 @@ const OF_EACH_HOST: [&str; 15] = [
 ];
 
 impl Mount {
+    /// Whether `up` may make a folder at this path. One in place of a socket, a device or a file of the system would block its owner.
+    pub fn may_become_folder(source: &str) -> bool {
+        let path = Path::new(source);
+        let mut of_system = OF_EACH_HOST.iter().chain(&["/run", "/var/run", "/dev"]);
+        path.is_absolute()
+            && !source.contains("{{")
+            && source.split('/').all(|part| part != "..")
+            && path.extension().is_none_or(|end| end != "sock")
+            && !of_system.any(|folder| path.starts_with(folder))
+    }
+
     /// The path on the node that the mount shows.
     pub fn node_path(&self) -> Option<String> {
         match &self.kind {

@@ -6,6 +6,7 @@ mod deployed;
 pub(super) mod down;
 mod events;
 mod files;
+pub(super) mod foreground;
 mod lifecycle;
 mod list;
 mod observe;
@@ -295,7 +296,7 @@ pub(crate) async fn run(client: &Client, mut args: ComposeArgs) -> Result<u8, Fa
             Some(key) if !options.deploy.preview.dry_run => {
                 run::up_until_end(client, project, *options, key).await
             }
-            _ => up::up(client, project, *options).await,
+            _ => foreground::up(client, project, *options).await,
         },
         C::Create(mut options) => {
             options.flags.no_start = true;

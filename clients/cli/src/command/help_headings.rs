@@ -11,7 +11,7 @@ const HEADINGS: &[(&str, &str)] = &[
     ("Services", "prune force-recreate no-deps always-recreate-deps no-recreate no-start renew-anon-volumes scale stop-timeout ignore-budget"),
     ("After a refusal", "change-dialect change-origin start-empty take-routes"),
     ("Preview", "dry-run check-index format"),
-    ("Waiting", "atomic detach quiet timeout wait wait-timeout exit-code-from"),
+    ("Waiting", "atomic detach foreground quiet timeout wait wait-timeout exit-code-from"),
 ];
 
 /// Gives an option of a deploy its heading.

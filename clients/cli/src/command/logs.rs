@@ -105,6 +105,15 @@ pub(super) struct Which {
 }
 
 impl Which {
+    /// Follows all lines from this time on, in nanoseconds since 1970.
+    pub(super) fn following(since_ns: u64) -> Self {
+        Self {
+            follow: true,
+            since: Some(since_ns),
+            ..Self::default()
+        }
+    }
+
     fn request(&self) -> LogsRequest {
         LogsRequest {
             containers: Vec::new(),

@@ -201,7 +201,7 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
         .then(|| client.accepting_old(crate::render::warn));
     let client = lenient.as_ref().unwrap_or(client);
     match command {
-        Command::Up(a) => up::up(client, a.project.options()?, a.options).await,
+        Command::Up(a) => compose::foreground::up(client, a.project.options()?, a.options).await,
         Command::Down(a) => compose::down::run(client, a.project.options()?, &a.services, a.options).await,
         Command::Compose(a) => Box::pin(compose::run(client, *a)).await,
         Command::Status(a) => status::run(client, a).await,

@@ -45,7 +45,7 @@ Services that are stopped or have ended start again. All files are checked, and 
 cluster becomes the manager of a new one.
 
 Unlike `docker compose up`:
-  - It ends when the services run. `rswarm service logs -f SERVICE` follows their output.
+  - It ends when the services run. With --foreground, it stays and shows their output.
   - A service with `build` and without `image` is built each time, from the cache.")]
 #[command(mut_args(help_headings::under_heading), globals_last())]
 pub(crate) struct UpArgs {

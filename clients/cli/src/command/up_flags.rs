@@ -9,7 +9,10 @@ use crate::client::Fail;
 pub(crate) struct UpFlags {
     /// Deploy only these services and their dependencies, by their keys in the files [default: all]
     #[arg(value_name = "SERVICE")]
-    services: Vec<String>,
+    pub(super) services: Vec<String>,
+    /// Stay and show the logs until the services have stopped; SIGTERM and Ctrl-C stop them
+    #[arg(long, conflicts_with_all = ["detach", "no_start", "exit_code_from"])]
+    pub(super) foreground: bool,
     /// Leave the dependencies of the named services alone
     #[arg(long)]
     no_deps: bool,
@@ -31,20 +34,20 @@ pub(crate) struct UpFlags {
     /// Stop waiting after this number of seconds, as --timeout does; 0: no limit
     #[arg(long, value_name = "SECONDS", conflicts_with = "timeout")]
     pub(crate) wait_timeout: Option<u64>,
-    /// Has no effect: the command shows no logs, no menu and no questions
+    /// Has no effect: the command asks no questions, and its output has one form
     #[arg(long, short = 'y', hide = true, action = clap::ArgAction::Count)]
     #[arg(aliases = ["no-color", "no-log-prefix", "timestamps", "quiet-pull", "quiet-build"])]
     yes: u8,
     /// Has no effect: the command shows no menu
     #[arg(long, hide = true)]
     menu: bool,
-    /// Has no effect: the command shows no logs (repeatable)
+    /// Has no effect: `compose logs` chooses logs (repeatable)
     #[arg(long, hide = true, value_name = "SERVICE")]
     no_attach: Vec<String>,
-    /// Refused: the command shows no logs (repeatable)
+    /// Refused: `compose logs` chooses logs (repeatable)
     #[arg(long, hide = true, value_name = "SERVICE")]
     attach: Vec<String>,
-    /// Refused: the command shows no logs
+    /// Refused: `compose logs` chooses logs
     #[arg(long, hide = true)]
     attach_dependencies: bool,
     /// Refused without --exit-code-from
@@ -88,7 +91,11 @@ impl UpFlags {
             ),
             (
                 self.attach_dependencies || !self.attach.is_empty(),
-                "up shows no logs, so it attaches to no service: run `rswarm compose logs -f` after it",
+                "up attaches to no single service: add --foreground for all logs, or run `rswarm compose logs -f` after it",
+            ),
+            (
+                self.foreground,
+                "this command starts nothing: --foreground is for `up`",
             ),
             (self.watch, "up does not watch files: run it again after an edit"),
         ];

@@ -11,6 +11,7 @@ pub(super) mod left_out;
 pub(super) mod levels;
 pub(super) mod manifest_gaps;
 pub(super) mod merge;
+mod new_folders;
 pub(super) mod open_ports;
 pub(super) mod options;
 pub(super) mod per_container;

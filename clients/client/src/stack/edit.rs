@@ -392,6 +392,7 @@ impl OpenedStack {
             volumes::check_external(view, out, &converted.stack.services, &external)?;
         }
         Ok(DeployDecision {
+            new_folders: Default::default(),
             converted,
             only_scaled: Vec::new(),
             settled,
@@ -449,6 +450,7 @@ fn split_settled(
         images,
         image_mounts,
         path_nodes: is.path_nodes.clone(),
+        missing_folders: is.missing_folders.clone(),
     };
     Ok((converted, settled))
 }

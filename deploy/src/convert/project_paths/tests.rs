@@ -307,6 +307,25 @@ fn an_absolute_path_proposes_the_node_that_has_it() {
 }
 
 #[test]
+fn only_an_ordinary_missing_folder_may_be_made() {
+    for (a, expected) in [
+        ("volumes: ['/missing:/d']", 1),
+        (
+            "volumes: ['/p/conf:/d', '/run/db:/e', '/srv/db.sock:/f', '/etc/timezone:/g']",
+            0,
+        ),
+        ("volumes: ['/missing:/d'], deploy: {mode: global}", 0),
+        (
+            "volumes: [{type: bind, source: /missing, target: /d, bind: {create_host_path: false}}]",
+            0,
+        ),
+    ] {
+        let (converted, _) = convert_whole(&file(a, "", ""), Reading::Compose, "/p", HERE).unwrap();
+        assert_eq!(converted.missing_folders.len(), expected, "{a}");
+    }
+}
+
+#[test]
 fn swarms_reading_leaves_all_paths_to_the_nodes() {
     let text = file(
         "volumes: ['./data:/d', './site.conf:/s:ro', /anonymous], secrets: [s]",

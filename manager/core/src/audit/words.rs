@@ -137,6 +137,7 @@ const COMMANDS: &[(&str, &str)] = &[
     ("CreateVolume", "volume create"),
     ("InspectDocker", "migrate compose"),
     ("ImportVolumes", "migrate compose|volume"),
+    ("MakeFolders", "up"),
     ("RemoveVolumes", "volume rm"),
     ("CreateHostNetwork", "network create"),
     ("RemoveHostNetwork", "network rm"),

@@ -377,3 +377,52 @@ fn a_deploy_warns_once_if_it_replaces_an_edit() {
         sim.admit(Ok(admitted));
     }
 }
+
+/// Deploys a project whose service `web` has three replicas. Returns the nodes of each service.
+fn nodes_after_up(sim: &mut Sim, line: &str, is_admin: bool) -> Vec<Vec<u128>> {
+    let mut stack = project(line);
+    Arc::make_mut(stack.source.as_mut().unwrap()).trusted_owner = is_admin.then_some(0);
+    for service in &mut stack.services {
+        service.task.available_at_start = true;
+        if service.name == "shop_web" {
+            service.mode = model::spec::ServiceMode::Replicated { replicas: 3 };
+        }
+    }
+    up(sim, stack.clone()).unwrap();
+    sim.run(60);
+    Vec::from_iter(stack.services.iter().map(|service| {
+        let live = sim.tasks(&service.name).into_iter().filter(|task| task.is_live());
+        let mut nodes = Vec::from_iter(live.map(|task| task.node.unwrap().0));
+        nodes.sort_unstable();
+        nodes
+    }))
+}
+
+#[test]
+fn a_project_begins_at_its_home_and_an_update_moves_nothing() {
+    use model::object::Availability;
+
+    let mut sim = Sim::new(3);
+    let first = nodes_after_up(&mut sim, "2 /shop x a=i:1 b=i:1 web=i:1", true);
+    assert_eq!(first, [vec![2], vec![2], vec![1, 2, 3]]);
+    let from_elsewhere = nodes_after_up(&mut sim, "3 /shop y a=i:2 b=i:2 c=i:2", true);
+    assert_eq!(from_elsewhere, [[2], [2], [2]]);
+
+    sim.node_spec(2, |node| node.availability = Availability::Drain);
+    let away = nodes_after_up(&mut sim, "3 /shop y a=i:2 b=i:2 c=i:2", true);
+    assert!(away.iter().all(|nodes| matches!(nodes[..], [1 | 3])), "{away:?}");
+    sim.node_spec(2, |node| node.availability = Availability::Active);
+    assert_eq!(
+        nodes_after_up(&mut sim, "3 /shop y a=i:3 b=i:3 c=i:3", true),
+        away
+    );
+}
+
+#[test]
+fn neither_a_token_nor_a_later_up_gives_a_project_a_home() {
+    let mut sim = Sim::new(2);
+    let first = nodes_after_up(&mut sim, "2 /shop x a=i:1 b=i:1", false);
+    assert_ne!(first[0], first[1]);
+    assert_eq!(nodes_after_up(&mut sim, "2 /shop x a=i:2 b=i:2", true), first);
+    assert_eq!(sim.state.stack("shop").unwrap().home, None);
+}

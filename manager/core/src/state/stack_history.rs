@@ -14,8 +14,8 @@ use model::object::{
     Endpoint, Key, Kind, Meta, Object, RevisionKind, RevisionOrigin, STACK_HISTORY_BYTES,
     STACK_REVISIONS_MAX, Service, SourceRole, Stack, StackRevision,
 };
-use model::spec::{Life, RUNS_LABEL, Release, ServiceMode, ServiceSpec, StackSource};
-use model::{Level, StackId, Timestamp};
+use model::spec::{Life, RUNS_LABEL, Reading, Release, ServiceMode, ServiceSpec, StackOrigin, StackSource};
+use model::{Level, NodeId, StackId, Timestamp};
 
 use super::occasion::Occasion;
 use super::{State, deploy_records, name_key, stored_steps};
@@ -78,6 +78,7 @@ impl State {
             manual_files: Vec::new(),
             steps: None,
             passed_hooks: Vec::new(),
+            home: None,
         };
         self.stack(name).map_or_else(new, |known| (**known).clone())
     }
@@ -155,6 +156,9 @@ pub(super) fn next(
     if is_same && !((is_reworded || completes_source) && after.has_stack(name)) {
         return None;
     }
+    if let Some(source) = source.filter(|_| reading == Reading::Compose && release.is_none()) {
+        stack.home = new_home(before, &stack, source, occasion.changes_origin).or(stack.home);
+    }
     let source_role = if source.is_none() || occasion.bypasses_source {
         SourceRole::Bypassed
     } else if is_same {
@@ -226,6 +230,20 @@ pub(super) fn next(
         changes,
         occasion,
     ))
+}
+
+/// The home that a deploy gives to a project. One that already runs without a home gets none, because its services may be anywhere.
+fn new_home(before: &State, stack: &Stack, source: &StackSource, changes_origin: bool) -> Option<NodeId> {
+    let StackOrigin::Node { id, .. } = source.origin else {
+        return None;
+    };
+    let is_service = |object: Object| matches!(object, Object::Service(_)) && !object.is_one_off();
+    let is_open = match stack.home {
+        Some(home) => before.node(home).is_none(),
+        None => !before.stack_objects(&stack.name).any(is_service),
+    };
+    let is_allowed = source.trusted_owner.is_some() && before.level() >= Level::PROJECT_HOMES;
+    (is_allowed && (is_open || changes_origin)).then_some(id)
 }
 
 /// Whether a fresh copy has replaced a folder in which the stack writes. The next `up` finds the data by the id of that copy.

@@ -44,7 +44,7 @@ It needs an object that no command of Compose makes:
 It is a name or label, which no application sees:
   [services.label_file, services.ports.name, networks.labels, volumes.labels, secrets.labels, configs.labels, --label, --name]
 It needs a terminal, or a person who stays with the command:
-  [--interactive, --tty, --detach-keys, --exit-code-from, compose attach, compose wait]
+  [--interactive, --tty, --detach-keys, --exit-code-from, --foreground, compose attach, compose wait]
 It shapes an image, and the judge has no BuildKit:
   [services.build.dockerfile, services.build.dockerfile_inline, services.build.args, services.build.target, services.build.secrets,
    services.build.ssh, services.build.additional_contexts, services.build.labels, services.build.tags, services.build.network,

@@ -26,7 +26,7 @@ const OF_ADMINS: &str = "InitCluster JoinCluster Unlock UpdateCluster UpdateAcme
     LeaveCluster RehomeVolume ListAccess UpdateApi CreateToken RevokeTokens PutProvider RemoveProviders AddBinding RemoveBindings \
     UpdatePolicy LoadImage SaveImages ImportImage CompareContext BuildImage ForwardSshAgent PullImage PushImage PruneBuilds \
     ImageHistory TagImage RemoveImages PruneImages Prune CreateVolume CreateContainer ChangeContainer RemoveContainer \
-    CommitContainer CreateHostNetwork RemoveHostNetwork ConnectContainer DisconnectContainer ImportVolumes";
+    CommitContainer CreateHostNetwork RemoveHostNetwork ConnectContainer DisconnectContainer ImportVolumes MakeFolders";
 /// Everybody makes these calls, also without a token.
 const OF_VISITORS: &str = "AcceptInvitation ListLoginProviders BeginLogin FinishLogin BeginDeviceLogin PollDeviceLogin ExchangeIdToken";
 /// No user makes the calls of these services, or these calls.

@@ -198,6 +198,18 @@ pub(super) struct ComposeLogsArgs {
     services: Vec<String>,
 }
 
+impl ComposeLogsArgs {
+    pub(super) fn following(keys: &[String], since_ns: u64) -> Self {
+        Self {
+            which: logs::Which::following(since_ns),
+            index: None,
+            no_log_prefix: false,
+            no_color: false,
+            services: keys.to_vec(),
+        }
+    }
+}
+
 /// The containers of a task whose logs are shown. An empty name means the first.
 fn logged_containers<'a>(spec: &'a TaskSpec, chosen: Option<&str>) -> Vec<&'a str> {
     let others = spec.companions.iter().map(|other| other.name.as_str());

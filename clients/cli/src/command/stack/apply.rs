@@ -25,7 +25,7 @@ pub(crate) struct DeployArgs {
     pub(crate) waiting: Wait,
     /// Wait until all services have converged, also with --detach
     #[arg(long)]
-    wait: bool,
+    pub(crate) wait: bool,
     /// Wait, and let the cluster take the deploy back if a part fails or --timeout passes (exit code 2). Jobs stay, and so do new versions that may have written data
     #[arg(long)]
     atomic: bool,

@@ -1,5 +1,6 @@
 //! Decides what a deploy sends, as a function of the project, the command and the view.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use deploy::Converted;
@@ -11,8 +12,8 @@ use super::convert::ProjectDraft;
 use super::options::DeployOptions;
 use super::view::{ClusterView, Halt};
 use super::{
-    external_networks, folders, host_paths, left_out, levels, manifest_gaps, takeover, unnamed_workloads,
-    volumes,
+    external_networks, folders, host_paths, left_out, levels, manifest_gaps, new_folders, takeover,
+    unnamed_workloads, volumes,
 };
 use crate::stack::frontend::{Messages, StackError};
 use crate::stack::load::project::LoadedProject;
@@ -29,6 +30,8 @@ pub(crate) struct DeployDecision {
     pub settled: Vec<ServiceSpec>,
     /// The specs of the deployed services, then of the removed ones.
     pub earlier: Vec<Arc<ServiceSpec>>,
+    /// The folders that the called node makes before the deploy.
+    pub new_folders: BTreeSet<String>,
 }
 
 /// Decides, refuses, or names the first answer that the `view` lacks. With that answer, it repeats its messages and gets further.
@@ -48,6 +51,7 @@ pub(crate) fn decide(
         stored.clone()
     };
     earlier.extend_from_slice(&view.removed);
+    new_folders::propose_node(view, &draft.source.origin, &mut converted, &earlier)?;
     host_paths::place(view, out, &mut converted, &earlier)?;
     let job = project.options().selection.job.as_ref().and_then(|key| {
         let keys = project.compose.service_names();
@@ -89,6 +93,7 @@ pub(crate) fn decide(
     }
     let settled = unnamed_workloads::take_changed(&mut converted, draft.unnamed.clone());
     Ok(DeployDecision {
+        new_folders: new_folders::choose(view, out, &converted),
         converted,
         only_scaled,
         settled,

@@ -38,6 +38,7 @@ pub(crate) struct ClusterView {
     pub node_volumes: Option<Vec<NodeVolumeList>>,
     pub compose: Option<Vec<ComposeAnswer>>,
     pub docker: Option<Vec<DockerAnswer>>,
+    pub new_folders: Option<BTreeSet<String>>,
     pub real_paths: BTreeMap<PathBuf, Option<PathBuf>>,
     pub folders: BTreeMap<PathBuf, MountedFolder>,
     pub whole_copies: BTreeMap<PathBuf, bool>,
@@ -65,6 +66,11 @@ pub(crate) enum ViewQuestion {
     /// The networks for the single containers of the called host.
     HostNetworks,
     NodeVolumes,
+    /// Which of these `paths` no node has, and no service has lost: neither a deployed one, nor one with the `earlier` paths.
+    NewFolders {
+        paths: Vec<String>,
+        earlier: Vec<String>,
+    },
     /// What Compose has made of this project through rswarm.
     Compose(String),
     /// What Docker has of a project and of some volumes and paths. A host that `compares` looks for changes since their copy.

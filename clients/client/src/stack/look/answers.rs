@@ -116,6 +116,9 @@ where
             let limit = compares.then_some(COMPARISON_LIMIT);
             view.docker = Some(ask_hosts(client, &project, &places, limit).await?);
         }
+        ViewQuestion::NewFolders { paths, earlier } => {
+            view.new_folders = Some(super::new_folders::find(client, paths, earlier).await?);
+        }
         ViewQuestion::RealPaths(paths) => {
             for path in paths {
                 let target = path.canonicalize().ok();

@@ -2,9 +2,10 @@
 
 use model::spec::StackSpec;
 use proto::control::DeployStackRequest;
+use proto::host::MakeFoldersRequest;
 
 use super::finished_builds::FinishedBuilds;
-use super::with_images::Deploy;
+use super::with_images::{Deploy, judge};
 use crate::calls::Client;
 use crate::stack::decide::decision::DeployDecision;
 use crate::stack::decide::options::DeployOptions;
@@ -50,6 +51,23 @@ pub(crate) async fn make_request<F: Frontend>(
         for spec in &decision.settled {
             stack.services.push(spec.into());
             request.keep_images.push(spec.name.clone());
+        }
+    }
+    let paths = Vec::from_iter(decision.new_folders);
+    if options.is_dry_run {
+        for path in paths {
+            frontend.note(&format!("A deploy would create the folder {path}"));
+        }
+    } else if !paths.is_empty() {
+        // A refused deploy, such as one with a mistyped path, must leave no folder.
+        judge(client, request.clone()).await?;
+        let folders = MakeFoldersRequest {
+            paths,
+            is_dry_run: false,
+        };
+        let made = client.host().make_folders(folders).await?.into_inner();
+        for path in made.missing {
+            frontend.note(&format!("Creating folder {path}"));
         }
     }
     Ok(request)

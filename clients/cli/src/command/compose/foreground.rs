@@ -1,0 +1,169 @@
+//! `up --foreground`, which lives as long as its services. A unit of systemd needs that.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use client::stack::{self, ProjectOptions};
+use client::time::now_ns;
+use model::object::Service;
+use model::spec::{RestartCondition, ServiceMode};
+use tokio::signal::unix::{Signal, SignalKind, signal};
+
+use super::containers::{self, ComposeLogsArgs};
+use super::deployed::Deployed;
+use super::lifecycle::{names, stop_members, warn};
+use crate::client::{Client, Fail};
+use crate::command::up::{self as plain, UpOptions};
+use crate::progress::INTERRUPTED;
+use crate::render;
+
+/// Time between two looks at the services, and for the last lines of their logs.
+const POLL: Duration = Duration::from_secs(1);
+/// Number of looks in a row that must find the end. A slot is empty for a moment before a restart.
+const LOOKS_AT_END: u32 = 3;
+
+struct StopSignals {
+    interrupt: Signal,
+    terminate: Signal,
+}
+
+impl StopSignals {
+    /// Waits for a signal, and returns its exit code. For systemd, only 0 is a clean stop.
+    async fn next(&mut self) -> u8 {
+        tokio::select! {
+            _ = self.interrupt.recv() => INTERRUPTED,
+            _ = self.terminate.recv() => 0,
+        }
+    }
+}
+
+/// Runs `up`, with or without `--foreground`.
+pub(in crate::command) async fn up(
+    client: &Client,
+    options: ProjectOptions,
+    mut args: UpOptions,
+) -> Result<u8, Fail> {
+    let is_dry_run = args.deploy.preview.dry_run;
+    if std::mem::take(&mut args.flags.foreground) && !is_dry_run {
+        return Box::pin(stay(client, options, args)).await;
+    }
+    let waiting = &args.deploy.waiting;
+    let names_flag =
+        !(is_dry_run || waiting.detach || waiting.quiet || args.deploy.wait || args.flags.no_start);
+    let code = plain::up(client, options, args).await?;
+    if code == 0 && names_flag {
+        render::progress(
+            "The services go on in the background. With --foreground, `up` stays and shows their logs",
+        );
+    }
+    Ok(code)
+}
+
+async fn stay(client: &Client, options: ProjectOptions, mut args: UpOptions) -> Result<u8, Fail> {
+    if options.files.iter().any(|file| file == "-") {
+        return Err(Fail::new(
+            "--foreground cannot take the project from standard input: name a file",
+        ));
+    }
+    let mut signals = StopSignals {
+        interrupt: signal(SignalKind::interrupt())?,
+        terminate: signal(SignalKind::terminate())?,
+    };
+    let (began, keys) = (now_ns(), args.flags.services.clone());
+    let limit = args.flags.stop_timeout.map(Duration::from_secs);
+    // The logs must not wait for the health of the containers.
+    args.deploy.waiting.detach = true;
+    let early = tokio::select! {
+        biased;
+        code = signals.next() => Some(code),
+        code = Box::pin(plain::up(client, options.clone(), args)) => match code? {
+            // The signal is still there for the next wait.
+            0 | INTERRUPTED => None,
+            code => return Ok(code),
+        },
+    };
+    let project = Deployed::read(client, &options, true).await?;
+    let keys = project.hosts_of(&keys);
+    let members = project.active(&keys, false)?;
+    let services = names(&members);
+    let life = async {
+        let code = match early {
+            Some(code) => code,
+            None => tokio::select! {
+                code = signals.next() => code,
+                () = until_ended(client, &project.name, &services) => return Ok(0),
+            },
+        };
+        render::progress("Stopping the services. A second signal kills them");
+        // `down` may have removed some meanwhile.
+        let present = stack::services_on_manager(client, &project.name).await?;
+        let mut left = members.clone();
+        left.retain(|member| {
+            present
+                .iter()
+                .any(|own| own.spec.name == member.service.spec.name)
+        });
+        tokio::select! {
+            stopped = stop_members(client, &left, limit) => stopped?,
+            _ = signals.next() => warn(&stack::kill(client, &names(&left)).await?),
+        }
+        tokio::time::sleep(POLL).await;
+        Ok::<_, Fail>(code)
+    };
+    tokio::select! {
+        code = life => code,
+        never = show_logs(client, &project, &keys, began) => match never {},
+    }
+}
+
+/// Follows the logs, also across restarts of the daemon.
+async fn show_logs(client: &Client, project: &Deployed, keys: &[String], mut since_ns: u64) -> Infallible {
+    let mut told = String::new();
+    while let Err(error) = containers::logs(client, project, ComposeLogsArgs::following(keys, since_ns)).await
+    {
+        since_ns = now_ns();
+        if told != error.message {
+            render::warn(&format!(
+                "some lines may show only in `rswarm compose logs`: {}",
+                error.message
+            ));
+            told = error.message;
+        }
+        tokio::time::sleep(POLL).await;
+    }
+    std::future::pending().await
+}
+
+/// Waits until these services are stopped, removed or done. Silent managers prove no end, and systemd would stop the project after it.
+async fn until_ended(client: &Client, project: &str, services: &[String]) {
+    let mut looks = 0;
+    while looks < LOOKS_AT_END {
+        tokio::time::sleep(POLL).await;
+        let is_over = matches!(have_ended(client, project, services).await, Ok(true));
+        looks = if is_over { looks + 1 } else { 0 };
+    }
+}
+
+async fn have_ended(client: &Client, project: &str, services: &[String]) -> Result<bool, Fail> {
+    let mut present = stack::services_on_manager(client, project).await?;
+    present.retain(|own| services.contains(&own.spec.name));
+    if present.iter().any(|own| always_returns(own)) {
+        return Ok(false);
+    }
+    for service in present {
+        let tasks = client.tasks(&[format!("service={}", service.id)]).await?;
+        if tasks.iter().any(|task| !task.status.state.is_terminal()) {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+/// Whether a service gets another task, however its last one has ended.
+fn always_returns(service: &Service) -> bool {
+    let spec = &service.spec;
+    let restarts = service.job.is_none() && spec.task.restart.condition == RestartCondition::Any;
+    !service.is_stopped
+        && spec.mode != (ServiceMode::Replicated { replicas: 0 })
+        && (restarts || spec.schedule.is_some())
+}
