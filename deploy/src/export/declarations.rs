@@ -128,7 +128,12 @@ impl<'a> Declarations<'a> {
 }
 
 fn network(spec: &NetworkSpec) -> YamlMapping {
-    let pools = (spec.subnets.iter()).map(|subnet| YamlMapping::default().with("subnet", subnet.to_string()));
+    let pools = (spec.subnets.iter()).map(|subnet| {
+        let range = spec.ranges.iter().find(|range| subnet.contains(*range));
+        YamlMapping::default()
+            .with("subnet", subnet.to_string())
+            .maybe("ip_range", range.map(ToString::to_string))
+    });
     YamlMapping::default()
         .with("driver", spec.driver.as_str())
         .with("driver_opts", pairs(&spec.options))

@@ -5,7 +5,7 @@ mod address;
 mod endpoint;
 mod port;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -22,7 +22,7 @@ pub(crate) use endpoint::{
 };
 pub(crate) use port::{free_port, ports_on};
 
-use self::address::{Search, free_address, range_of};
+use self::address::{Search, free_address, is_in_range};
 use crate::state::{Scratch, State};
 
 /// Gives new tasks their addresses. If no address is free, the task stays New, and its status and `report` contain the
@@ -35,6 +35,7 @@ pub(crate) fn allocate(
 ) {
     // The search through a full network takes long, and no address becomes free during this loop.
     let mut refused: BTreeMap<Vec<NetworkId>, String> = BTreeMap::new();
+    let mut awaited = None;
     for task in open.iter_mut().filter(|t| t.status.state == TaskState::New) {
         if !scratch.has_room(task.service) {
             continue;
@@ -42,7 +43,8 @@ pub(crate) fn allocate(
         let host_ports = host_ports(scratch, task);
         let networks = networks_of(scratch, task);
         let known = refused.get(&networks).cloned();
-        match known.map_or_else(|| addresses(scratch, &networks, task), Err) {
+        let spared = &*awaited.get_or_insert_with(|| awaited_vips(scratch));
+        match known.map_or_else(|| addresses(scratch, &networks, task, spared), Err) {
             Ok(addresses) => {
                 *task = scratch.change_task(task, |t| {
                     t.addresses = addresses;
@@ -74,13 +76,18 @@ fn networks_of(state: &State, task: &Task) -> Vec<NetworkId> {
     }
 }
 
-fn addresses(state: &State, networks: &[NetworkId], task: &Task) -> Result<Vec<(NetworkId, IpAddr)>, String> {
+fn addresses(
+    state: &State,
+    networks: &[NetworkId],
+    task: &Task,
+    awaited: &AwaitedVips,
+) -> Result<Vec<(NetworkId, IpAddr)>, String> {
     let search = Search::Inner(task.id.0);
     let mut given = Vec::new();
     for id in networks {
         let network = (state.network(*id)).ok_or_else(|| format!("network {id} does not exist any more"))?;
         for family in network.spec.families() {
-            let address = free_address(state, network, *family, search, &[]).ok_or_else(|| {
+            let address = new_address(state, network, *family, search, &[], awaited).ok_or_else(|| {
                 format!(
                     "network {} has {} left: remove tasks, or add a subnet (rswarm network update --subnet-add)",
                     network.spec.name,
@@ -91,6 +98,41 @@ fn addresses(state: &State, networks: &[NetworkId], task: &Task) -> Result<Vec<(
         }
     }
     Ok(given)
+}
+
+/// The virtual addresses to which removed services may return, by network.
+type AwaitedVips = BTreeMap<NetworkId, BTreeSet<IpAddr>>;
+
+fn awaited_vips(state: &State) -> AwaitedVips {
+    let mut all = AwaitedVips::new();
+    let revisions = state.stacks().flat_map(|stack| &stack.history);
+    for object in revisions.flat_map(|revision| &revision.before) {
+        let Object::Service(old) = object else { continue };
+        for (network, address) in &old.endpoint.vips {
+            if state.service(old.id).is_none() {
+                all.entry(*network).or_default().insert(*address);
+            }
+        }
+    }
+    all
+}
+
+/// As [`free_address`], but awaited addresses are the last of their range: a proxy may still send requests there.
+fn new_address(
+    state: &State,
+    network: &Network,
+    family: Family,
+    search: Search,
+    promised: &[IpAddr],
+    awaited: &AwaitedVips,
+) -> Option<IpAddr> {
+    let other = awaited.get(&network.id).and_then(|own| {
+        let spared = Vec::from_iter(own.iter().chain(promised).copied());
+        free_address(state, network, family, search, &spared)
+    });
+    other
+        .filter(|address| is_in_range(network, *address))
+        .or_else(|| free_address(state, network, family, search, promised))
 }
 
 /// The end of an error text about a network without free addresses.
@@ -164,10 +206,7 @@ fn earlier_vip(state: &Scratch, spec: &ServiceSpec, network: &Network, family: F
     let fits = |address: &IpAddr| {
         Family::of(*address) == family
             && check::can_be_given(&network.subnets, *address)
-            && network
-                .subnets
-                .iter()
-                .any(|s| range_of(network, s).contains(address))
+            && is_in_range(network, *address)
     };
     let objects = history.iter().rev().flat_map(|revision| &revision.before);
     let last = objects.filter(|old| old.name() == spec.name).find_map(|old| {
@@ -190,12 +229,13 @@ fn vip(
     let has = network.spec.families().contains(&family);
     match asked {
         None if !has => Ok(None),
-        None => match free_address(
+        None => match new_address(
             state,
             network,
             family,
             Search::Inner(seed),
             &state.fixed_addresses,
+            &awaited_vips(state),
         ) {
             Some(address) => Ok(Some(address)),
             None => Err(VipError::Full {

@@ -160,6 +160,7 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
                 render::line(host::create(client, &network).await?);
                 return Ok(0);
             }
+            network.ranges = addresses.ranges()?;
             ignored.extend(addresses.warnings());
             let spec = Some(Spec {
                 spec: Some(spec::Spec::Network((&network).into())),

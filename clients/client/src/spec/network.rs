@@ -152,7 +152,7 @@ pub fn network(json: &Value) -> Result<NetworkSpec, SpecError> {
     Ok(spec)
 }
 
-/// Adds a wanted subnet. Only the networks of a host can have another gateway than the first address, a range or reserved addresses.
+/// Adds a wanted subnet. Only the networks of a host can have another gateway than the first address, or reserved addresses.
 fn add_pool(spec: &mut NetworkSpec, pool: &IpamConfigJson) -> Result<(), SpecError> {
     let what = |setting: &str| format!("network {}: {setting}", spec.name);
     if pool.subnet.is_empty() {
@@ -164,27 +164,28 @@ fn add_pool(spec: &mut NetworkSpec, pool: &IpamConfigJson) -> Result<(), SpecErr
         );
     }
     let subnet: IpNet = parse(&pool.subnet, "subnet", "10.20.0.0/24", &what)?;
-    if spec.driver == "overlay" {
-        check_pool_of_cluster(&subnet, pool, &what)?;
-        spec.subnets.push(subnet);
-        return Ok(());
-    }
     // Each choice is valid only in the subnet beside it, and not in another one of the same network.
     let outside = |setting: &str, choice: &str| {
         let text = format!("the {setting} {choice:.80} is outside of the subnet {subnet}: choose one inside");
         SpecError::Invalid(what(&text))
     };
-    let gateway: Option<IpAddr> = (!pool.gateway.is_empty())
-        .then(|| parse(&pool.gateway, "gateway", "10.20.0.1", &what))
-        .transpose()?;
-    if gateway.is_some_and(|address| !subnet.contains(&address)) {
-        return Err(outside("gateway", &pool.gateway));
-    }
     let range: Option<IpNet> = (!pool.range.is_empty())
         .then(|| parse(&pool.range, "IPRange", "10.20.0.128/25", &what))
         .transpose()?;
     if range.is_some_and(|range| !subnet.contains(&range)) {
         return Err(outside("IPRange", &pool.range));
+    }
+    if spec.driver == "overlay" {
+        check_pool_of_cluster(&subnet, pool, &what)?;
+        spec.subnets.push(subnet);
+        spec.ranges.extend(range.filter(|range| *range != subnet));
+        return Ok(());
+    }
+    let gateway: Option<IpAddr> = (!pool.gateway.is_empty())
+        .then(|| parse(&pool.gateway, "gateway", "10.20.0.1", &what))
+        .transpose()?;
+    if gateway.is_some_and(|address| !subnet.contains(&address)) {
+        return Err(outside("gateway", &pool.gateway));
     }
     let mut reserved = BTreeMap::new();
     for (name, text) in &pool.reserved {
@@ -221,11 +222,6 @@ fn check_pool_of_cluster(
     pool: &IpamConfigJson,
     what: &impl Fn(&str) -> String,
 ) -> Result<(), SpecError> {
-    refuse(
-        !pool.range.is_empty() && pool.range != pool.subnet,
-        &what("IPRange"),
-        "tasks get addresses from the whole subnet, so write a smaller subnet",
-    )?;
     refuse(
         !pool.reserved.is_empty(),
         &what("AuxiliaryAddresses"),

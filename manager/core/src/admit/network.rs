@@ -8,7 +8,9 @@ use model::object::{Key, Meta, Network, Object};
 use model::spec::{Family, NetworkSpec, without_effect};
 use model::{NetworkId, Timestamp, check};
 
-use super::{Admitted, Refusal, RefusalKind, check_version, owner, user_of_object, validate};
+use super::{
+    Admitted, Refusal, RefusalKind, check_version, owner, project_networks, user_of_object, validate,
+};
 use crate::allocate;
 use crate::state::{Kind, Scratch, State};
 
@@ -23,12 +25,13 @@ pub(super) fn predefined(name: &str) -> Option<Refusal> {
 /// [`Refusal`] if the name is in use, if the driver or a subnet is not valid, or if the address pools are used up.
 pub fn create_network(
     state: &State,
-    spec: NetworkSpec,
+    mut spec: NetworkSpec,
     now: Timestamp,
     ids: &mut dyn IdSource,
 ) -> Result<Admitted, Refusal> {
     let mut scratch = Scratch::new(state);
     let mut warnings = ignored(&spec);
+    warnings.extend(project_networks::settle_ranges(state, &mut spec));
     let id = add(&mut scratch, spec, now, ids)?;
     warnings.extend(overlap_warning(&scratch, id));
     Ok(Admitted {

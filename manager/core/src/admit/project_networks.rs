@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use ipnet::IpNet;
 use model::compose_names::LEFT_NETWORK_LABEL;
 use model::object::{Key, Network, NodeRole, Object};
 use model::spec::{Life, NetworkSpec, Reading, STACK_LABEL, ServiceSpec, StackSpec};
@@ -10,6 +11,9 @@ use model::{Level, NodeId};
 use super::{Refusal, RefusalKind};
 use crate::stacks::remembered_services;
 use crate::state::{Kind, State, stack_of_service};
+
+/// Maximum number of ranges of a network: one for each subnet.
+const RANGES_MAX: usize = 64;
 
 /// Whether a request deploys a Compose project, in a cluster that has these rules.
 pub(super) fn apply_to(state: &State, stack: &StackSpec) -> bool {
@@ -142,17 +146,33 @@ pub(super) fn rerouted_services(state: &State, network: &Network) -> Result<Vec<
     Ok(users.iter().map(|s| s.spec.name.clone()).collect())
 }
 
-/// Leaves only the ranges that the cluster follows. Returns a warning if its level is too low for any.
+/// Leaves only the ranges that the cluster follows. Returns a warning about the others.
 pub(super) fn settle_ranges(state: &State, spec: &mut NetworkSpec) -> Option<String> {
     let asked = std::mem::take(&mut spec.ranges);
     if state.level() < Level::PROJECT_NETWORKS && !asked.is_empty() {
         return Some(format!(
-            "network {}: ip_range is ignored below feature level {}: run `rswarm swarm update --level newest`, and deploy again",
+            "network {}: ip_range is ignored below feature level {}: run `rswarm swarm update --level newest`, and deploy or create it again",
             spec.name,
             Level::PROJECT_NETWORKS.number()
         ));
     }
-    spec.ranges = asked;
-    spec.ranges.truncate(spec.subnets.len());
-    None
+    // The checks of the spec, which limit the subnets, come later.
+    let of_subnet = |subnet: &IpNet| {
+        asked
+            .iter()
+            .take(RANGES_MAX)
+            .find(|range| subnet.contains(*range))
+    };
+    spec.ranges = spec
+        .subnets
+        .iter()
+        .filter_map(of_subnet)
+        .map(IpNet::trunc)
+        .collect();
+    (spec.ranges.len() < asked.len()).then(|| {
+        format!(
+            "network {}: an IP range is ignored: write one part of each subnet, such as 10.20.0.128/25 for 10.20.0.0/24",
+            spec.name
+        )
+    })
 }

@@ -61,9 +61,14 @@ impl Search {
 }
 
 /// The part of a subnet from which the cluster chooses addresses.
-pub(super) fn range_of<'a>(network: &'a Network, subnet: &'a IpNet) -> &'a IpNet {
+fn range_of<'a>(network: &'a Network, subnet: &'a IpNet) -> &'a IpNet {
     let mut ranges = network.spec.ranges.iter();
     ranges.find(|range| subnet.contains(*range)).unwrap_or(subnet)
+}
+
+/// Whether an address is among those that the cluster chooses first.
+pub(super) fn is_in_range(network: &Network, address: IpAddr) -> bool {
+    (network.subnets.iter()).any(|subnet| range_of(network, subnet).contains(&address))
 }
 
 /// The first number and the count of the assignable addresses of a subnet that lie in `range`.

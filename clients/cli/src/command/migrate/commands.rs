@@ -98,6 +98,7 @@ fn create_network(spec: &NetworkSpec) -> String {
         .subnets
         .iter()
         .map(|subnet| format!(" --subnet {subnet}"))
+        .chain(spec.ranges.iter().map(|range| format!(" --ip-range {range}")))
         .collect();
     let (options, labels) = (flags("--opt", &spec.options), flags("--label", &spec.labels));
     format!(

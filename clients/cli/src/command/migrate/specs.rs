@@ -122,6 +122,8 @@ impl ReadSwarm {
             self.new_values.extend(is_automatic.then(sentence));
             !is_automatic
         });
+        spec.ranges
+            .retain(|range| spec.subnets.iter().any(|subnet| subnet.contains(range)));
         self.specs.networks.push(spec);
     }
 

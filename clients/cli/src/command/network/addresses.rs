@@ -3,18 +3,19 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use ipnet::IpNet;
 use model::spec::NetworkSpec;
 
 use super::subnets;
 use crate::client::Fail;
 
-// Options that choose addresses inside the subnets of a network. Only networks of one host follow them.
+// Options that choose addresses inside the subnets of a network. Networks of the cluster follow only the ranges.
 #[derive(clap::Args, Default)]
 pub(crate) struct AddressArgs {
     /// Address of the host in its subnet, only with the driver bridge (repeatable) [default: the first one]
     #[arg(long, value_name = "IP")]
     gateway: Vec<IpAddr>,
-    /// Part of a subnet from which containers get addresses, only with the driver bridge (repeatable) [default: the whole subnet]
+    /// Part of a subnet from which containers get addresses (repeatable) [default: the whole subnet]
     #[arg(long, value_name = "SUBNET")]
     ip_range: Vec<String>,
     /// Reserve an address that no container gets, only with the driver bridge (repeatable)
@@ -23,6 +24,10 @@ pub(crate) struct AddressArgs {
 }
 
 impl AddressArgs {
+    pub(super) fn ranges(&self) -> Result<Vec<IpNet>, Fail> {
+        subnets("--ip-range", &self.ip_range)
+    }
+
     /// Adds the chosen addresses to a network of a host.
     ///
     /// # Errors
@@ -38,7 +43,7 @@ impl AddressArgs {
             }
         };
         spec.gateways.clone_from(&self.gateway);
-        spec.ranges = subnets("--ip-range", &self.ip_range)?;
+        spec.ranges = self.ranges()?;
         spec.reserved = (self.aux_address.iter())
             .map(reserved)
             .collect::<Result<BTreeMap<_, _>, _>>()?;
@@ -49,7 +54,6 @@ impl AddressArgs {
     pub(super) fn warnings(&self) -> Vec<String> {
         let given = [
             ("gateway", !self.gateway.is_empty(), deploy::NO_GATEWAY),
-            ("ip-range", !self.ip_range.is_empty(), deploy::WHOLE_SUBNET),
             ("aux-address", !self.aux_address.is_empty(), deploy::WHOLE_SUBNET),
         ];
         let given = given.into_iter().filter(|(_, given, _)| *given);
@@ -89,7 +93,6 @@ mod tests {
         assert_eq!(spec.reserved["b"].to_string(), "fd00::5");
         let expected = [
             "--gateway: ignored: containers have a route of their own",
-            "--ip-range: ignored: the whole subnet is used",
             "--aux-address: ignored: the whole subnet is used",
         ];
         assert_eq!(all.warnings(), expected);

@@ -312,8 +312,8 @@ fn networks_secrets_and_nodes_are_refused_by_name() {
         ),
         (
             "IPAM",
-            json!({"Config": [{"Subnet": "10.9.0.0/24", "IPRange": "10.9.0.0/28"}]}),
-            "IPRange",
+            json!({"Config": [{"Subnet": "10.9.0.0/24", "IPRange": "10.8.0.0/28"}]}),
+            "the IPRange 10.8.0.0/28 is outside",
         ),
         (
             "IPAM",

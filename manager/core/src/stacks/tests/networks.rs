@@ -60,6 +60,41 @@ fn a_used_network_outlives_its_project_which_returns_to_its_address() {
 }
 
 #[test]
+fn others_take_the_address_of_a_removed_service_last() {
+    let mut sim = Sim::new(1);
+    let mut front = project("front");
+    front.networks[0].subnets = vec!["172.28.0.0/29".parse().unwrap()];
+    front.services[0].mode = model::spec::ServiceMode::Replicated { replicas: 0 };
+    sim.deploys(front, false);
+    let up = |sim: &mut Sim, name: &str| {
+        let mut stack = project(name);
+        stack.services[0].mode = model::spec::ServiceMode::Replicated { replicas: 0 };
+        sim.deploys(stack, false);
+        let app = sim.state.services().find(|s| s.spec.name.starts_with(name));
+        let address = app.unwrap().endpoint.vips[0].1;
+        down(sim, name);
+        sim.now = sim.now + Duration::from_secs(400);
+        address
+    };
+    let names = ["shop", "wiki", "blog", "mail"];
+    let first = names.map(|name| up(&mut sim, name));
+    assert_eq!(std::collections::BTreeSet::from(first).len(), 4);
+    assert_eq!(names.map(|name| up(&mut sim, name)), first);
+    assert!(first.contains(&up(&mut sim, "late")));
+}
+
+#[test]
+fn a_new_network_warns_of_a_range_outside_its_subnet() {
+    for (range, warnings) in [("172.28.5.0/24", 0), ("172.29.5.0/24", 1)] {
+        let (mut sim, mut spec) = (Sim::new(1), project("shop").networks.remove(0));
+        spec.subnets = vec!["172.28.0.0/16".parse().unwrap()];
+        spec.ranges = vec![range.parse().unwrap()];
+        let made = admit::create_network(&sim.state, spec, sim.now, &mut sim.ids).unwrap();
+        assert_eq!(made.warnings.len(), warnings, "{range}");
+    }
+}
+
+#[test]
 fn a_name_alone_joins_no_project_with_that_of_a_token() {
     for confined in 0..2 {
         let (mut sim, mut both) = (Sim::new(1), ["shop", "wiki"].map(project));
