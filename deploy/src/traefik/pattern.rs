@@ -279,6 +279,11 @@ mod tests {
                 "https://${1}/i${2}",
                 "/.well-known /i",
             ),
+            (
+                "https://a.test(/.well-known.*)",
+                "https://a.test/i$${1}",
+                "/.well-known /i",
+            ),
             (r"^(/\.well-known.*)", "/i$1", "/.well-known /i"),
             (
                 "https://(.*)/.well-known/(a|b)",

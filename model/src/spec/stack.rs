@@ -89,6 +89,8 @@ pub struct StackSpec {
     pub external_configs: Vec<String>,
     /// Whether this deploy takes its routes and logins from other services that have them. It is not stored, so no rollback does so.
     pub takes_routes: bool,
+    /// The routes that may lose a login or `allow` that a command has added.
+    pub opens_routes: Vec<String>,
     /// The grace period of the tasks that this deploy replaces; absent: that of their specs.
     pub stop_grace: Option<std::time::Duration>,
     /// Whether the client has given its own restart policy to services whose files name none. The leader sets it.

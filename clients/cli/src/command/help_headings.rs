@@ -9,7 +9,7 @@ const HEADINGS: &[(&str, &str)] = &[
     ("Kubernetes and Helm", "values set set-string set-file set-json set-literal reuse-values reset-then-reuse-values reset-values version repo username password devel plain-http skip host reach keep-secrets new-secrets"),
     ("Images", "build no-build pull resolve-image with-registry-auth"),
     ("Services", "prune force-recreate no-deps always-recreate-deps no-recreate no-start renew-anon-volumes scale stop-timeout ignore-budget"),
-    ("After a refusal", "change-dialect change-origin start-empty take-routes"),
+    ("After a refusal", "change-dialect change-origin open-route start-empty take-routes"),
     ("Preview", "dry-run check-index format"),
     ("Waiting", "atomic detach foreground quiet timeout wait wait-timeout exit-code-from"),
 ];

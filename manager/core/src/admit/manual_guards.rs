@@ -1,4 +1,4 @@
-//! Keeps a deploy from dropping a login or an `allow` that a command has added to a route.
+//! Keeps a deploy or a stack's rollback from dropping a login or an `allow` that a command has added to a route.
 
 use model::object::{ObjectKind, RevisionKind, Service, SourceRole};
 use model::spec::{Route, StackSpec};
@@ -24,13 +24,14 @@ pub(super) fn check(state: &State, stack: &StackSpec, prune: bool) -> Result<(),
         for (key, has) in GUARDS {
             let opened = service.spec.routes.iter().find(|was| {
                 has(was)
+                    && !stack.opens_routes.contains(&was.name())
                     && successor(state, stack, prune, service, was)
                         .is_some_and(|now| now.redirect_to.is_empty() && !has(&now))
                     && is_manual(state, name, &was.name(), has)
             });
             if let Some(route) = opened.map(Route::name) {
                 return Err(Refusal::invalid(format!(
-                    "stack {name} was not changed: a command has given `{key}` to the route {route}, and the files would drop it. Write it in the files; an Ingress takes it in the annotation rswarm.ingress.kubernetes.io/route. To open the route, first run `rswarm service update --route-rm {route} {}`, with a --route-add if the route must go on serving",
+                    "stack {name} was not changed: a command has given `{key}` to the route {route}, and this version lacks it. Write it in the files, and deploy them; an Ingress takes it in the annotation rswarm.ingress.kubernetes.io/route. To open the route, add `--open-route '{route}'`. For git or the console, first replace the route with --route-rm and --route-add of `rswarm service update {}`",
                     service.spec.name
                 )));
             }
@@ -66,7 +67,14 @@ fn is_manual(state: &State, stack: &str, route: &str, has: HasGuard) -> bool {
     };
     let newest_first = record.history.iter().rev();
     newest_first
-        .take_while(|revision| revision.source_role == SourceRole::Bypassed && revision.release.is_none())
+        .take_while(|revision| {
+            // A rollback and the hooks of an upgrade have a release too, but take no routes from files.
+            let is_upgrade = revision.release.as_ref().is_some_and(|own| !own.is_unfinished)
+                && record
+                    .result(revision.number)
+                    .is_none_or(|result| result.kind == RevisionKind::Deploy);
+            revision.source_role == SourceRole::Bypassed && !is_upgrade
+        })
         .find(|revision| {
             let before = stacks::objects_at(state, record, revision.number.saturating_sub(1));
             revision.number > record.oldest

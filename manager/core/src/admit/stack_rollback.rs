@@ -178,6 +178,8 @@ pub struct RollbackOptions {
     pub real_paths: BTreeMap<String, String>,
     /// Whether a service may get an empty volume in place of the one with its data.
     pub starts_empty: bool,
+    /// The routes that may lose a login or `allow` that a command has added.
+    pub opens_routes: Vec<String>,
 }
 
 /// As [`rollback_stack`], with options.
@@ -214,6 +216,7 @@ pub fn rollback_with(
         release: super::releases::for_rollback(state, name, record.release_at(number)),
         real_paths: options.real_paths.clone(),
         starts_empty: options.starts_empty,
+        opens_routes: options.opens_routes.clone(),
         ..StackSpec::default()
     };
     for object in objects.values().filter(|o| !o.is_earlier()) {
@@ -238,6 +241,7 @@ pub fn rollback_with(
     for service in services {
         restore_service(&mut change, &objects, &service, &mut stack);
     }
+    super::manual_guards::check(state, &stack, true)?;
     super::claim_sizes::keep_in_rollback(state, &mut stack);
     super::planner::admit_rollback(state, stack.clone(), number)?;
     change

@@ -1131,6 +1131,14 @@ fn files_drop_only_their_own_guards() {
             let answer = admit::deploy_stack(&sim.state, stack_of("s", next), true, sim.now, &mut sim.ids);
             assert_eq!(answer.is_err(), is_refused);
         }
+        for (named, is_refused) in [("h0.test", false), ("other.test", is_manual)] {
+            let options = admit::RollbackOptions {
+                opens_routes: vec![named.into()],
+                ..admit::RollbackOptions::default()
+            };
+            let back = admit::rollback_with(&sim.state, "s", None, &options, sim.now, &mut sim.ids);
+            assert_eq!(back.is_err(), is_refused, "{named}");
+        }
     }
 }
 

@@ -87,7 +87,7 @@ fn run(sim: &mut Sim, line: &str) -> Result<(), Refusal> {
             None,
             &admit::RollbackOptions {
                 real_paths: links.collect(),
-                starts_empty: false,
+                ..admit::RollbackOptions::default()
             },
             sim.now,
             &mut sim.ids,

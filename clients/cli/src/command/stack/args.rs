@@ -247,6 +247,9 @@ pub(crate) struct ChangeArgs {
     /// Take the routes and logins of the files from other services that have them, and change the tls of a shared host for all stacks
     #[arg(long)]
     take_routes: bool,
+    /// Let this route lose the login or allow that `rswarm service update` has given it (repeatable)
+    #[arg(long, value_name = "HOST[/PATH]")]
+    open_route: Vec<String>,
 }
 
 /// The options of a deploy that a preview does not share.
@@ -315,9 +318,12 @@ impl ChangeArgs {
             .await?
             .load(self.prune, &terminal)?;
         options.prune |= self.is_up && project.removes_orphans();
-        let request = attempts
+        let mut request = attempts
             .prepare(client, &terminal, &mut project, &options)
             .await?;
+        if let Some(stack) = request.as_mut().and_then(|request| request.stack.as_mut()) {
+            stack.opens_routes.clone_from(&self.open_route);
+        }
         Ok((request, project.notes().to_owned()))
     }
 }

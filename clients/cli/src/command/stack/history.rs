@@ -51,6 +51,9 @@ pub(crate) struct RollbackArgs {
     /// Start services with empty volumes or folders although their data is in another place, where it stays
     #[arg(long)]
     start_empty: bool,
+    /// Let this route lose the login or allow that `rswarm service update` has given it (repeatable)
+    #[arg(long, value_name = "HOST[/PATH]")]
+    open_route: Vec<String>,
     #[command(flatten)]
     preview: PreviewArgs,
     #[command(flatten)]
@@ -233,6 +236,7 @@ pub(crate) async fn rollback(client: &Client, args: &RollbackArgs) -> Result<u8,
         to: target.map(|r| StackPoint::Revision(r.number).into()),
         check_index: args.preview.check_index,
         starts_empty: args.start_empty,
+        opens_routes: args.open_route.clone(),
         real_paths: client::stack::real_paths_of_rollback(client, stack, target.map(|r| r.number)).await?,
     };
     if args.preview.dry_run {

@@ -178,6 +178,7 @@ impl ControlRpc {
         let options = admit::RollbackOptions {
             real_paths: request.real_paths,
             starts_empty: request.starts_empty,
+            opens_routes: request.opens_routes,
         };
         Ok(Box::new(move |state, now, ids| {
             Sight::new(state, &rights).require(Role::Deploy, Some(&request.namespace))?;
