@@ -318,12 +318,10 @@ impl ChangeArgs {
             .await?
             .load(self.prune, &terminal)?;
         options.prune |= self.is_up && project.removes_orphans();
-        let mut request = attempts
+        project.opens_routes.clone_from(&self.open_route);
+        let request = attempts
             .prepare(client, &terminal, &mut project, &options)
             .await?;
-        if let Some(stack) = request.as_mut().and_then(|request| request.stack.as_mut()) {
-            stack.opens_routes.clone_from(&self.open_route);
-        }
         Ok((request, project.notes().to_owned()))
     }
 }

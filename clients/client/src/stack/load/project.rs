@@ -532,6 +532,7 @@ impl<'a> FoundProject<'a> {
             self.variables.insert(NAME_VARIABLE.into(), name.clone());
         }
         LoadedProject {
+            opens_routes: Vec::new(),
             found: self,
             has_default_name,
             certificates: Vec::new(),
@@ -591,6 +592,8 @@ pub struct LoadedProject<'a> {
     pub name: String,
     /// The merged files.
     pub compose: Compose,
+    /// The routes that may lose a login or `allow` that a command has added.
+    pub opens_routes: Vec<String>,
 }
 
 impl LoadedProject<'_> {
@@ -800,6 +803,7 @@ impl LoadedProject<'_> {
         found
             .texts
             .mark(&mut converted.stack, &self.compose, &found.options.manifests)?;
+        converted.stack.opens_routes.clone_from(&self.opens_routes);
         Ok(converted)
     }
 
