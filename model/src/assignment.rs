@@ -205,6 +205,8 @@ pub struct ServiceAccess {
     pub discovery: crate::spec::Discovery,
     /// The names that Compose gives to the containers, without their numbers, such as `shop-db`.
     pub container_stems: Vec<String>,
+    /// The paths from which one node renews the copied files of its tasks.
+    pub copy_renewal: Option<Arc<crate::object::CopyRenewal>>,
     /// Virtual addresses of the names with `own_address`.
     pub name_vips: Vec<crate::object::NameVip>,
     /// The tasks that must not start yet, in ascending order; empty unless a name leads to all other tasks.

@@ -193,6 +193,8 @@ impl Level {
     pub const RECONNECTS: Self = Self(8);
     /// Lowest level at which a Compose project has a home. An older manager would lose it.
     pub const PROJECT_HOMES: Self = Self(8);
+    /// Lowest level at which a service records the paths from which a node renews its copied files. An older manager would lose them.
+    pub const NAMED_COPIES: Self = Self(8);
     /// The highest level that this build knows. The lower ones are released, and therefore closed.
     pub const OURS: Self = Self(8);
 

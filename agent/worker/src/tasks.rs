@@ -5,6 +5,7 @@ mod attachments;
 pub(crate) mod container_config;
 mod container_files;
 mod context;
+mod copied_files;
 mod described;
 mod devices;
 mod disconnect_guard;

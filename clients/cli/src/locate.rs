@@ -34,24 +34,6 @@ pub(crate) struct Located {
 }
 
 impl Located {
-    /// Renews the copied files of a project's container, or warns. Without `options`, the project may be in the working folder.
-    pub(crate) async fn renew_copies(
-        &self,
-        client: &Client,
-        options: Option<&client::stack::ProjectOptions>,
-    ) {
-        let here = client::stack::ProjectOptions {
-            reading: model::spec::Reading::Compose,
-            ..Default::default()
-        };
-        let (options, host) = (options.or(Some(&here)), self.host.clone());
-        let warning =
-            client::stack::renew_copies(&client.with_errors(), options, host, &self.container).await;
-        if let Some(warning) = warning {
-            crate::render::warn(&warning);
-        }
-    }
-
     /// The container, as its host describes it.
     pub(crate) async fn describe(&mut self) -> Result<Container, Fail> {
         let container = self.container.clone();

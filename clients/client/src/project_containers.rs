@@ -285,11 +285,7 @@ impl NamedService {
             {
                 (true, stack::kill(client, &names).await?)
             }
-            Change::Kill(_)
-            | Change::Pause(_)
-            | Change::Unpause(_)
-            | Change::Renew(_)
-            | Change::Rename(_) => return Ok(None),
+            Change::Kill(_) | Change::Pause(_) | Change::Unpause(_) | Change::Rename(_) => return Ok(None),
         };
         Ok(Some(ChangeContainerReply { changed, warnings }))
     }

@@ -250,7 +250,8 @@ impl Views {
         // A new task must not begin with the port check of an earlier spec.
         let had_check = known.is_some_and(|(.., view)| view.access.port_check.is_some());
         let may_be_old = |index: u64| {
-            service.meta.version <= index || !(had_routes || had_check || service.spec.has_routes())
+            service.meta.version <= index
+                || !(had_routes || had_check || service.spec.has_routes() || service.named_copies.is_some())
         };
         if let Some((at, index, view)) = known
             && (*index >= state.index() || (now.since(*at) < age && may_be_old(*index)))
@@ -335,6 +336,7 @@ pub fn for_node_by(
         (true, _) => {
             routing.is_behind_proxy(s)
                 || s.spec.allow_from.is_some()
+                || s.named_copies.is_some()
                 || !metadata_addresses(state, s).is_empty()
         }
         (false, has_proxy) => has_proxy && routing.is_behind_proxy(s),

@@ -287,6 +287,7 @@ mod tests {
             is_asleep: false,
             is_stopped: false,
             restart_version: None,
+            named_copies: None,
             unbudgeted_version: None,
             has_added_replicas: false,
             shared_ports: Vec::new(),

@@ -1,6 +1,7 @@
 //! Creates, replaces and ends the tasks of each service until they match its spec, and drives rollouts.
 
 mod begun;
+pub(crate) mod copied_mounts;
 mod deadlines;
 pub mod dependencies;
 pub(crate) mod even_out;

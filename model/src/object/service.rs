@@ -54,6 +54,8 @@ pub struct Service {
     pub started_at: Option<Timestamp>,
     /// Number of the spec that a user's last restart has made. Its first tasks take over the files of those that they replace.
     pub restart_version: Option<u64>,
+    /// The paths from which a node may renew the copied files.
+    pub named_copies: Option<Arc<super::NamedCopies>>,
     /// Number of the spec whose rollout may stop tasks although others are missing.
     pub unbudgeted_version: Option<u64>,
     /// Whether the last update also raised the number of replicas, and no scaling has followed. See [`Service::is_growing`].
@@ -158,6 +160,7 @@ impl Service {
             is_stopped: false,
             started_at: None,
             restart_version: None,
+            named_copies: None,
             unbudgeted_version: None,
             has_added_replicas: false,
             shared_ports: Vec::new(),

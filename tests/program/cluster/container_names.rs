@@ -5,7 +5,7 @@ use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 
-use crate::bed::{Bed, Outcome, PATIENCE, contains, equal};
+use crate::bed::{Bed, Outcome, PATIENCE, contains, equal, is, until};
 use crate::project::typed;
 
 const PROJECT: &str = "
@@ -143,13 +143,9 @@ fn docker_renews_copies(bed: &Bed, socket: &Path, folder: &Path) -> Outcome {
     )?;
 
     // The stack also stores this file as one of its texts.
-    let with_env = PROJECT.replace("    secrets: [key]\n", "").replace(
-        "'data:/data'",
-        "'data:/data', './.env:/run/secrets/key:ro', './conf:/conf:ro'",
-    );
-    fs::create_dir(folder.join("conf"))?;
-    fs::write(folder.join("conf/edited"), "1")?;
-    fs::write(folder.join("conf/removed"), "2")?;
+    let with_env = PROJECT
+        .replace("    secrets: [key]\n", "")
+        .replace("'data:/data'", "'data:/data', './.env:/run/secrets/key:ro'");
     fs::write(folder.join("compose.yaml"), with_env)?;
     fs::write(folder.join("key"), "unused")?;
     fs::write(folder.join(".env"), "A=1")?;
@@ -157,10 +153,28 @@ fn docker_renews_copies(bed: &Bed, socket: &Path, folder: &Path) -> Outcome {
     fs::write(folder.join(".env"), "A=2")?;
     restart("204 No Content", "A=2")?;
 
-    fs::write(folder.join(".env"), "A=3")?;
-    fs::write(folder.join("conf/edited"), "4")?;
+    node_renews_copies(bed, &folder.with_file_name("front"))
+}
+
+/// An exec sees an edit, and so does the program after a restart that no client has prepared.
+fn node_renews_copies(bed: &Bed, folder: &Path) -> Outcome {
+    let project = "services: {proxy: {image: 'web:v1', restart: always, stop_signal: SIGKILL, volumes: ['./conf:/conf:ro'],
+        command: [sh, -c, 'cat /conf/edited >/first; until busybox rm /crash; do sleep 1; done; exit 1']}}";
+    fs::create_dir_all(folder.join("conf"))?;
+    fs::write(folder.join("conf/edited"), "expired")?;
+    fs::write(folder.join("conf/removed"), "-moved")?;
+    fs::write(folder.join("compose.yaml"), project)?;
+    typed(bed, 1, folder, "up -d", 0)?;
+    fs::write(folder.join("conf/edited"), "valid")?;
     fs::rename(folder.join("conf/removed"), folder.join("conf/new"))?;
-    let read = bed.ok(1, "exec postgres cat /run/secrets/key /conf/edited /conf/new")?;
-    contains(&read, "A=342")?;
-    typed(bed, 1, folder, "compose exec db cat /conf/removed", 1).map(drop)
+    contains(
+        &bed.ok(1, "exec front-proxy-1 cat /conf/edited /conf/new")?,
+        "valid-moved",
+    )?;
+    typed(bed, 1, folder, "compose exec proxy cat /conf/removed", 1)?;
+    bed.ok(1, "exec -d front-proxy-1 busybox touch /crash")?;
+    until("the new program has read the edit", PATIENCE, || {
+        let first = bed.ok(1, "exec front-proxy-1 cat /first").unwrap_or_default();
+        Ok(is(first.trim().to_owned(), "valid".to_owned()))
+    })
 }

@@ -62,6 +62,13 @@ impl HostContainers {
         set.tasks.get(&task).map(|task| seen_by(task, companion))
     }
 
+    /// Gives the running container of a task the present content of its copied files.
+    pub(crate) async fn renew_copies(&self, container: &str) {
+        if let Some(view) = self.last_known_task(container) {
+            self.tasks.renew_copies(&view).await;
+        }
+    }
+
     /// Whether a container has the name and labels of Compose, which knows one container for a slot: it runs, or was the last to run.
     pub(super) fn stands_for_slot(&self, task: &Task, companion: &str) -> bool {
         let state = |task: &Task| {

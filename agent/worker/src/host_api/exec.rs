@@ -63,6 +63,9 @@ pub(super) async fn start(
         None => start,
     };
     let info = host.find(&start.container)?;
+    if !start.attach {
+        host.containers.renew_copies(&info.id).await;
+    }
     let size = start.size.unwrap_or(w::Size { rows: 24, cols: 80 });
     let config = ExecConfig {
         argv: start.argv,

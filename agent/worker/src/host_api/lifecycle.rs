@@ -105,11 +105,6 @@ async fn change_single(host: &HostService, entry: &Entry, change: Change) -> Res
         }
         Change::Pause(_) => entry.ask(Input::Pause, none).await?.changed,
         Change::Unpause(_) => entry.ask(Input::Unpause, none).await?.changed,
-        Change::Renew(_) => {
-            return Err(Status::failed_precondition(
-                "a single container has no copied files",
-            ));
-        }
         Change::Rename(name) => {
             let old = entry.config().name.clone();
             host.containers.rename(entry, &name).await?;
@@ -177,43 +172,21 @@ async fn change_task(
             let (signal, grace) = host.containers.stop_options(&info.id, stop_options(&options)?);
             host.runtime.stop(&info.id, signal, grace).await.map(drop)
         }
-        Change::Kill(text) if is_running => host.runtime.signal(&info.id, signal(&text)?.unwrap_or(SIGKILL)),
+        Change::Kill(text) if is_running => {
+            let signal = signal(&text)?.unwrap_or(SIGKILL);
+            if signal != SIGKILL {
+                host.containers.renew_copies(&info.id).await;
+            }
+            host.runtime.signal(&info.id, signal)
+        }
         Change::Kill(_) => return Err(ContainerError::state("kill", name, Refusal::NotRunning).into()),
         Change::Start(_) if is_running => return Ok(false),
         Change::Start(_) => return refused("starts its containers itself"),
         Change::Pause(_) | Change::Unpause(_) => return refused("cannot be paused"),
-        Change::Renew(copies) => return renew_copies(host, info, copies).await.map(|()| true),
         Change::Rename(_) => return refused("names its containers"),
         Change::Update(_) => return refused("sets the limits of its containers"),
     };
     done.map(|()| true).map_err(|e| Status::internal(chain(e)))
-}
-
-/// Writes the files of the request into a running container. It reads no path of the host.
-async fn renew_copies(
-    host: &HostService,
-    info: &ContainerInfo,
-    copies: w::RenewCopies,
-) -> Result<(), Status> {
-    let place = super::admit(&host.exec_slots, 1, "processes started by exec")?;
-    let (own, id) = (host.runtime.clone(), info.id.clone());
-    let written = crate::blocking::blocking(move || {
-        let _place = place;
-        copies.mounts.into_iter().try_for_each(|mount| {
-            let files = Vec::from_iter(mount.files.into_iter().map(|file| runtime::FileMount {
-                target: file.path,
-                content: file.content,
-                uid: file.uid,
-                gid: file.gid,
-                mode: file.mode,
-                writable: false,
-            }));
-            own.renew_files(&id, mount.folder.as_deref(), &files)
-        })
-    });
-    written
-        .await?
-        .map_err(|e| Status::failed_precondition(e.to_string()))
 }
 
 /// Waits until the program of the run with this number has ended.

@@ -542,6 +542,7 @@ impl Worker {
         let set = self.files();
         let holder = self.seat.as_ref().map(|seat| seat.holder);
         let hostname = self.earlier_hostname();
+        let copies = context.present_copies(&task, &set).await;
         let create = blocking(move || {
             let mut of = Described::of_task(&task);
             if let Some(name) = &hostname {
@@ -551,6 +552,9 @@ impl Worker {
             let mut config =
                 container_config::container(&of, &image, &set, &context.volumes, &context.facts(), namespace)
                     .map_err(chain)?;
+            for copy in copies {
+                copy.replace_in(&mut config.files);
+            }
             config.labels.remove(HOSTNAME_LABEL);
             config
                 .labels

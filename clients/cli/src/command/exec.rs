@@ -83,25 +83,35 @@ pub(super) struct ExecOptions {
     workdir: String,
 }
 
+/// Longest wait for the managers to compare copied files. An exec must work without them.
+const COMPARISON_LIMIT: std::time::Duration = std::time::Duration::from_secs(2);
+
+/// A warning if the container belongs to a project, and has an earlier copy of a file.
+async fn outdated_copies(client: &Client, located: &mut Located) -> Option<String> {
+    let container = located
+        .describe()
+        .await
+        .ok()
+        .filter(|own| !own.compose_name.is_empty())?;
+    let service = client.service(&container.service).await.ok()?;
+    let here = client::stack::ProjectOptions {
+        reading: model::spec::Reading::Compose,
+        ..Default::default()
+    };
+    client::stack::outdated_copies(client, &here, &service).await
+}
+
 pub(crate) async fn exec(client: &Client, args: ExecArgs) -> Result<u8, Fail> {
-    let located = locate::locate_in_projects(client, &args.container, args.node.as_deref()).await?;
-    args.how
-        .choice
-        .apply(located.clone())
-        .await?
-        .renew_copies(client, None)
-        .await;
+    let mut located = locate::locate_in_projects(client, &args.container, args.node.as_deref()).await?;
+    let compared = tokio::time::timeout(COMPARISON_LIMIT, outdated_copies(client, &mut located)).await;
+    if let Ok(Some(warning)) = compared {
+        crate::render::warn(&warning);
+    }
     run(located, args.how, args.command, args.detach).await
 }
 
 pub(crate) async fn service_exec(client: &Client, args: ServiceExecArgs) -> Result<u8, Fail> {
     let located = locate::locate_in_service(client, &args.service).await?;
-    args.how
-        .choice
-        .apply(located.clone())
-        .await?
-        .renew_copies(client, None)
-        .await;
     run(located, args.how, args.command, false).await
 }
 

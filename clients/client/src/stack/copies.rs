@@ -6,10 +6,7 @@ use std::time::Duration;
 use deploy::ProjectNode;
 use model::object::Service;
 use model::spec::{Life, STACK_LABEL, StackSource, StackSpec, is_copied_file};
-use proto::control::CompareCopiesRequest;
-use proto::host::change_container_request::Change;
-use proto::host::{ChangeContainerRequest, ContainerRequest, RenewCopies};
-use tokio::sync::Semaphore;
+use proto::control::{CompareCopiesReply, CompareCopiesRequest};
 use tonic::Status;
 
 use super::frontend::{NoMessages, StackError};
@@ -17,14 +14,10 @@ use super::load::deployed_folder;
 use super::load::machine::Machine;
 use super::load::project::{FoundProject, LoadedProject, ProjectOptions};
 use super::look::facts;
-use crate::calls::{CallError, Client, Host, means_none};
+use crate::calls::{CallError, Client, means_none};
 
 /// Longest wait for the files. Their file server may be down.
 const READ_LIMIT: Duration = Duration::from_secs(10);
-/// Longest delay of an exec or a signal. They must work without the managers and the folder.
-const RENEWAL_LIMIT: Duration = Duration::from_secs(3);
-/// The threads of a daemon that may wait for files.
-static READERS: Semaphore = Semaphore::const_new(16);
 
 /// The services of a stack that may have copies, and the source of that stack.
 struct CopyUsers {
@@ -111,7 +104,7 @@ impl CopyUsers {
         {
             return Ok(Some(stack));
         }
-        machine.files = Box::new(deployed_folder::LastingFiles::of(&self.source.folder));
+        machine.files = Box::new(deployed_folder::LastingFiles::default());
         self.read(&machine, &options).map(Some)
     }
 }
@@ -167,14 +160,7 @@ pub async fn read_deployed_copies<E: CallError>(
         return Ok(None);
     };
     let late = StackError::Refused(format!("{} was not read in time", users.source.folder));
-    let reader = async {
-        let place = READERS.acquire().await;
-        tokio::task::spawn_blocking(move || {
-            let _place = place;
-            users.read_as_deployed()
-        })
-        .await
-    };
+    let reader = tokio::task::spawn_blocking(move || users.read_as_deployed());
     let read = tokio::time::timeout(READ_LIMIT, reader).await.map_err(|_| late)?;
     read.map_err(|error| StackError::Refused(error.to_string()))?
 }
@@ -186,10 +172,11 @@ pub async fn outdated_copies<E: CallError>(
     service: &Arc<Service>,
 ) -> Option<String> {
     let project = read_copies(client, options, std::slice::from_ref(service)).await?;
-    compare_copies(client, service, &project).await.ok()?
+    comparison(client, service, &project).await.ok()?.warning
 }
 
 /// As [`outdated_copies`], for files that are read already. An empty project gives a warning if the service has any copy from a folder.
+/// Copies that the node of the tasks renews give none.
 ///
 /// # Errors
 /// The daemon could compare the copies, but does not answer.
@@ -198,71 +185,23 @@ pub async fn compare_copies<E: CallError>(
     service: &Service,
     project: &StackSpec,
 ) -> Result<Option<String>, Status> {
+    let reply = comparison(client, service, project).await?;
+    Ok(reply.warning.filter(|_| !reply.is_renewed_by_node))
+}
+
+async fn comparison<E: CallError>(
+    client: &Client<E>,
+    service: &Service,
+    project: &StackSpec,
+) -> Result<CompareCopiesReply, Status> {
     let request = CompareCopiesRequest {
         service: service.id.to_string(),
         project: Some(project.into()),
-        ..Default::default()
     };
     match client.control().compare_copies(request).await {
-        Err(status) if means_none(status.code()) => Ok(None),
-        reply => Ok(reply?.into_inner().warning),
+        Err(status) if means_none(status.code()) => Ok(CompareCopiesReply::default()),
+        reply => Ok(reply?.into_inner()),
     }
-}
-
-/// Gives a running container on `host` the present content of its copied files, before an exec or a signal. Returns a warning.
-/// A daemon has no `options`: it reads the folder of the last deploy, and only for an administrator.
-pub async fn renew_copies(
-    client: &Client<Status>,
-    options: Option<&ProjectOptions>,
-    mut host: Host,
-    container: &str,
-) -> Option<String> {
-    let renewal = async {
-        let container = container.to_owned();
-        let found = host
-            .find_container(ContainerRequest { container })
-            .await
-            .ok()?
-            .into_inner();
-        if found.compose_name.is_empty() {
-            return None;
-        }
-        let service = client.service(&found.service).await.ok()?;
-        let is_admin = client.rights().await.is_ok_and(|rights| rights.is_admin());
-        let project = match options {
-            Some(options) => read_copies(client, options, std::slice::from_ref(&service)).await?,
-            None if is_admin => match read_deployed_copies(client, &service).await {
-                Ok(project) => project?,
-                Err(error) => return Some(format!("the container keeps its copied files: {error}")),
-            },
-            None => return None,
-        };
-        let request = CompareCopiesRequest {
-            service: service.id.to_string(),
-            project: Some((&project).into()),
-            task: found.task,
-            container: found.name,
-        };
-        let reply = client.control().compare_copies(request).await.ok()?.into_inner();
-        if !is_admin || reply.mounts.is_empty() {
-            return reply.warning;
-        }
-        let request = ChangeContainerRequest {
-            container: found.id,
-            change: Some(Change::Renew(RenewCopies { mounts: reply.mounts })),
-        };
-        let written = host.change_container(request).await;
-        reply.warning.map(|stored| match written {
-            Ok(_) => format!("this container now has the edited files, but for new containers, {stored}"),
-            Err(status) => format!(
-                "the node cannot renew the files ({}), so {stored}",
-                status.message()
-            ),
-        })
-    };
-    let late = "the managers or the project's folder did not answer in time, so the container may have earlier copies of files";
-    let warning = tokio::time::timeout(RENEWAL_LIMIT, Box::pin(renewal)).await;
-    warning.unwrap_or_else(|_| Some(late.to_owned()))
 }
 
 #[cfg(test)]

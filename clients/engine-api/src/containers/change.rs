@@ -35,11 +35,6 @@ pub(super) async fn change(
             if starts && daemon.rights().await.is_ok_and(|rights| rights.is_admin()) {
                 copies = stack::read_deployed_copies(&daemon, &named.service).await;
             }
-            if matches!(&change, Change::Kill(signal) if !stack::is_kill(signal))
-                && let Ok(container) = &found
-            {
-                renew_copies(&daemon, &container.id).await;
-            }
             let project = copies.as_ref().ok().and_then(Option::as_ref);
             reply = named.change(&daemon.with_errors(), &change, project).await?;
         }
@@ -62,14 +57,6 @@ pub(super) async fn change(
         Ok(reply)
     })
     .await
-}
-
-/// Renews the copied files of a running container. Docker's answers have no place for a warning.
-pub(super) async fn renew_copies(daemon: &Daemon, container: &str) {
-    let warning = stack::renew_copies(&daemon.with_errors(), None, daemon.host(), container).await;
-    if let Some(warning) = warning {
-        tracing::warn!(container, "{warning}");
-    }
 }
 
 /// Fails if a start has kept a copy of a file of this host. The answer to a start has no place for a warning.

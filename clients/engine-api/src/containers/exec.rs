@@ -84,7 +84,6 @@ pub(crate) async fn create(
     JsonBody(body): JsonBody,
 ) -> Result<(StatusCode, Json<Value>), ApiError> {
     let start = prepared(&id, &body)?;
-    super::change::renew_copies(&daemon, &start.container).await;
     let created = daemon.host().create_exec(start).await?.into_inner();
     Ok((StatusCode::CREATED, Json(json!({"Id": created.id}))))
 }

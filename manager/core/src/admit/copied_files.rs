@@ -1,4 +1,4 @@
-//! Renews the copies of the files that Compose would mount, when their service starts or restarts, and in running containers.
+//! Renews the copies of the files that Compose would mount, when their service starts or restarts. It also records the paths that a node may read itself.
 //!
 //! As with a mount, only the folder from which the stack was deployed counts, and only the paths that the service has.
 
@@ -7,15 +7,18 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use model::ids::IdSource;
-use model::object::{Key, ObjectKind, RevisionKind, Service, SourceRole, Stack, UpdateState};
+use model::object::{CopiedPath, CopyOrigin, Key, NamedCopies, ObjectKind, Service};
 use model::spec::{
-    ConfigRef, ConfigSpec, ContainerSpec, FILE_PATH_LABEL, FileTarget, Labels, MountKind, PROJECT_FILE_LABEL,
-    SecretRef, SecretSpec, ServiceSpec, StackOrigin, StackSource, StackSpec, TaskSpec, is_copied_file,
+    ConfigRef, ConfigSpec, ContainerSpec, FILE_PATH_LABEL, FileTarget, Labels, PROJECT_FILE_LABEL, SecretRef,
+    SecretSpec, ServiceSpec, StackOrigin, StackSource, StackSpec, is_copied_file,
 };
-use model::{ConfigId, SecretId, TaskId, Timestamp};
+use model::{ConfigId, Level, SecretId, Timestamp};
 
 use super::switch::{Switch, SwitchedServices, decide};
 use super::{Admitted, Refusal, owner, secrets_and_configs, validate};
+use crate::orchestrate::copied_mounts::{
+    config_path, copy_renewal, differ_only_in_copies, mount_of, secret_path,
+};
 use crate::orchestrate::{only_restarts, revision};
 use crate::state::{Kind, Scratch, State, references};
 
@@ -47,14 +50,6 @@ impl<'a> CopyContent<'a> {
 /// Secrets and configs of a container, by their paths in it.
 type CopiedFiles<'a> = BTreeMap<PathBuf, (&'a FileTarget, CopyContent<'a>)>;
 
-fn secret_path(file: &SecretRef) -> PathBuf {
-    Path::new("/run/secrets").join(&file.target.name)
-}
-
-fn config_path(file: &ConfigRef) -> PathBuf {
-    Path::new("/").join(&file.target.name)
-}
-
 fn files_of<'a>(
     container: &'a ContainerSpec,
     secret: impl Fn(&SecretRef) -> Option<&'a SecretSpec>,
@@ -75,20 +70,6 @@ fn files_of<'a>(
         ))
     });
     secrets.chain(configs).collect()
-}
-
-/// The source and the target of the mount that a copy stands for. A copied folder is a read-only tmpfs with its files in it.
-fn mount_of(container: &ContainerSpec, source: &str, target: &Path) -> (PathBuf, PathBuf) {
-    let mut folders = container
-        .mounts
-        .iter()
-        .filter(|m| m.read_only && matches!(m.kind, MountKind::Tmpfs(_)));
-    let inner = folders.find_map(|folder| target.strip_prefix(&folder.target).ok());
-    let depth = inner
-        .filter(|inner| Path::new(source).ends_with(inner))
-        .map_or(0, |inner| inner.iter().count());
-    let above = |path: &Path| path.ancestors().nth(depth).unwrap_or(path).to_owned();
-    (above(Path::new(source)), above(target))
 }
 
 /// A mounted file or folder of a deployed container.
@@ -229,6 +210,8 @@ pub fn outdated_copies(state: &State, service: &Service, project: &StackSpec) ->
     } else if mounts.values().any(is_unread) {
         "run `rswarm up`, because a path is now unreadable, too large for a copy, or mounted in another way"
             .into()
+    } else if is_renewed_by_node(state, service, project) {
+        "its node renews it before a start, an exec and a signal, but not through a link out of the project or against a rollback. `rswarm up` stores it for all nodes".into()
     } else {
         "`rswarm compose restart` or `rswarm up` renews it".into()
     };
@@ -236,43 +219,6 @@ pub fn outdated_copies(state: &State, service: &Service, project: &StackSpec) ->
         "service {} has an earlier copy of {paths}: {way}",
         service.spec.name
     ))
-}
-
-/// Whether two specs differ at most in restarts, and in what their copied mounts contain.
-fn differ_only_in_copies(state: &State, was: &TaskSpec, is: &TaskSpec) -> bool {
-    let bare = |spec: &TaskSpec| {
-        let (mut spec, mut mounts) = (spec.clone(), BTreeSet::new());
-        spec.force_update = 0;
-        for (place, container) in spec.containers_mut().enumerate() {
-            let whole = container.clone();
-            // An earlier version may be gone. That of the same name has the same path.
-            let mut stays = |key: Key, kind: Kind, name: &str, at: PathBuf| {
-                let file = state
-                    .object(key)
-                    .or_else(|| state.object(state.named(kind, name)?));
-                let Some(file) = file else {
-                    return false;
-                };
-                let path = file.heading().and_then(|own| {
-                    own.labels
-                        .get(PROJECT_FILE_LABEL)
-                        .or(own.labels.get(FILE_PATH_LABEL))
-                });
-                mounts.extend(path.map(|path| (place, mount_of(&whole, path, &at))));
-                path.is_none()
-            };
-            container.secrets.retain(|file| {
-                !file.variable.is_empty()
-                    || stays(Key::Secret(file.id), Kind::Secret, &file.name, secret_path(file))
-            });
-            container
-                .configs
-                .retain(|file| stays(Key::Config(file.id), Kind::Config, &file.name, config_path(file)));
-        }
-        (spec, mounts)
-    };
-    let (was, is) = (bare(was), bare(is));
-    was.0.runs_like(&is.0) && was.1 == is.1
 }
 
 /// For a deploy that starts nothing: an edited file is no reason to stop a service, so it keeps its copies until its next start.
@@ -296,110 +242,127 @@ pub(super) fn keep_in_running(state: &State, spec: &mut ServiceSpec, now: Timest
     }
 }
 
-/// Whether a service runs what an administrator has deployed on a node. Another user's program must not get later files.
-fn runs_as_trusted(state: &State, stack: &Stack, service: &Service) -> bool {
-    let key = Key::Service(service.id);
-    let deploy = stack
-        .history
-        .iter()
-        .rfind(|r| r.source_role != SourceRole::Bypassed || (r.source.is_some() && r.changed.contains(&key)));
-    deploy
-        .filter(|r| {
-            stack
-                .source_at(r.number)
-                .is_some_and(|own| own.trusted_owner.is_some() && !own.is_edited)
-        })
-        .and_then(|r| Service::of(crate::stacks::objects_at(state, stack, r.number).remove(&key)?))
-        .is_some_and(|was| differ_only_in_copies(state, &was.spec.task, &service.spec.task))
+/// The parts of a deploy that [`record_paths`] needs; absent: the level or the dialect has no such paths.
+pub(super) fn sent_files(state: &State, stack: &StackSpec) -> Option<StackSpec> {
+    (state.level() >= Level::NAMED_COPIES && stack.reading == model::spec::Reading::Compose).then(|| {
+        StackSpec {
+            namespace: stack.namespace.clone(),
+            source: stack.source.clone(),
+            changes_origin: stack.changes_origin,
+            services: stack.services.clone(),
+            secrets: stack.secrets.clone(),
+            configs: stack.configs.clone(),
+            ..StackSpec::default()
+        }
+    })
 }
 
-/// The service as it was before its last change, if that was a rollback.
-fn before_rollback(stack: &Stack, service: &Service) -> Option<Arc<Service>> {
-    let key = Key::Service(service.id);
-    let (number, was) = stack.history.iter().rev().find_map(|r| {
-        let was = Service::of(r.before.iter().find(|own| own.key() == key)?.clone())?;
-        (was.spec.task != service.spec.task).then_some((r.number, was))
-    })?;
-    let of_stack = stack.results.iter().any(|own| {
-        own.revision == number && matches!(own.kind, RevisionKind::Rollback | RevisionKind::WayBack)
-    });
-    let of_service = service.update.as_ref().is_some_and(|own| {
-        matches!(
-            own.state,
-            UpdateState::RollbackStarted | UpdateState::RollbackPaused | UpdateState::RollbackCompleted
-        )
-    });
-    (of_stack || of_service).then_some(was)
-}
-
-/// The present files of one mount of a running container.
-pub struct MountRenewal<'a> {
-    /// The folder in the container that has only these files; absent: no file is added or removed.
-    pub folder: Option<PathBuf>,
-    /// The path in the container, the owner and the content of each file.
-    pub files: Vec<(PathBuf, &'a FileTarget, &'a [u8])>,
-}
-
-/// The files of `project` that a running container gets: all of its copies, or none, so that a key fits its certificate. Those that equal
-/// the stored ones are among them, because an edit may have been undone.
-pub fn renewal_in_place<'a>(
-    state: &'a State,
-    service: &'a Service,
-    task: TaskId,
-    container: &str,
-    project: &'a StackSpec,
-) -> Option<Vec<MountRenewal<'a>>> {
-    let task = state.tasks_of_service(service.id).find(|own| own.id == task)?;
-    let companion = task.companion_called(container).unwrap_or_default();
-    let stack = state.stack(&project.namespace)?;
-    if !service.is_current(task)
-        || !is_at_origin(state, service, project)
-        || !runs_as_trusted(state, stack, service)
-    {
-        return None;
+/// Records in the services of a deploy which paths an administrator has named on a node. No other command may do so, not even a
+/// rollback: a token can write any path into a label.
+pub(super) fn record_paths(before: &State, scratch: &mut Scratch, sent: &StackSpec) {
+    for spec in &sent.services {
+        let found = scratch.named(Kind::Service, &spec.name);
+        let Some(service) = found.and_then(|key| Service::of(scratch.object(key)?)) else {
+            continue;
+        };
+        let named = named_origin(scratch, &service, sent).map(|origin| {
+            Arc::new(NamedCopies {
+                origin,
+                task: service.spec.task.clone(),
+            })
+        });
+        // A deploy from a clone that changes no container leaves the files to their folder.
+        let is_same = before
+            .service(service.id)
+            .is_some_and(|old| old.spec.task == service.spec.task);
+        let sources = source_of(before, &service).zip(sent.source.as_deref());
+        let is_at_home = named.is_some() && sources.is_none_or(|(known, here)| known.has_place_of(here));
+        if named != service.named_copies && (!is_same || is_at_home || sent.changes_origin) {
+            scratch.edit_service(service.id, |s| s.named_copies = named);
+        }
     }
-    let mut containers = service.spec.task.named_containers().enumerate();
-    let (place, (_, spec, _)) =
-        containers.find(|(place, (name, ..))| *name == companion || (*place == 0 && companion.is_empty()))?;
-    let targets = spec
-        .secrets
-        .iter()
-        .filter(|file| file.variable.is_empty())
-        .map(secret_path);
-    let targets = targets.chain(spec.configs.iter().map(config_path));
-    let targets = Vec::from_iter(targets.chain(spec.mounts.iter().map(|own| PathBuf::from(&own.target))));
-    let undone = before_rollback(stack, service);
-    let rejected = undone.as_ref().map(|was| compare(state, was, project));
-    let mut renewals = Vec::new();
-    for (key, mount) in compare(state, service, project) {
+}
+
+fn named_origin(state: &State, service: &Service, sent: &StackSpec) -> Option<CopyOrigin> {
+    let source = sent.source.as_ref().filter(|own| !own.is_edited)?;
+    let (StackOrigin::Node { id, .. }, Some(owner)) = (&source.origin, source.trusted_owner) else {
+        return None;
+    };
+    let mut paths = Vec::new();
+    for ((place, from, target), mount) in compare(state, service, sent) {
+        let (name, spec, _) = service.spec.task.named_containers().nth(place)?;
         let is_template = mount.deployed.values().any(|(_, content)| match content {
             CopyContent::Secret(file) => file.is_template,
             CopyContent::Config(file) => file.is_template,
         });
-        if key.0 != place || is_template {
+        if is_template || mount.on_disk.is_empty() {
             continue;
         }
-        let is_rejected = rejected
-            .as_ref()
-            .is_some_and(|all| !all.get(&key).is_some_and(CopiedMount::is_outdated));
-        if mount.on_disk.is_empty() || (is_rejected && mount.is_outdated()) {
-            return None;
-        }
-        let (_, _, target) = key;
-        let mut inside = targets
+        let whole = CopiedPath {
+            companion: if place == 0 {
+                String::new()
+            } else {
+                name.to_owned()
+            },
+            source: from.display().to_string(),
+            target: target.display().to_string(),
+            is_folder: true,
+            keeps_access: false,
+        };
+        // A folder with another mount inside must not lose that mount point, so only its known files are renewed.
+        let files = spec
+            .secrets
             .iter()
-            .filter(|at| **at != target && at.starts_with(&target));
-        let is_folder =
-            !mount.deployed.contains_key(&target) && inside.all(|at| mount.deployed.contains_key(at));
-        let files = mount.on_disk.into_iter();
-        renewals.push(MountRenewal {
-            folder: is_folder.then_some(target),
-            files: files
-                .map(|(at, (access, content))| (at, access, content.parts().3))
-                .collect(),
-        });
+            .map(secret_path)
+            .chain(spec.configs.iter().map(config_path));
+        let mut all = files.chain(spec.mounts.iter().map(|own| PathBuf::from(&own.target)));
+        let has_others =
+            all.any(|at| at != target && at.starts_with(&target) && !mount.deployed.contains_key(&at));
+        if !has_others && !mount.deployed.contains_key(&target) {
+            paths.push(whole);
+            continue;
+        }
+        for (at, (_, content)) in mount
+            .on_disk
+            .iter()
+            .filter(|(at, _)| mount.deployed.contains_key(*at))
+        {
+            paths.push(CopiedPath {
+                companion: whole.companion.clone(),
+                source: content.path()?.to_owned(),
+                target: at.display().to_string(),
+                is_folder: false,
+                keeps_access: !content.parts().2.contains_key(PROJECT_FILE_LABEL),
+            });
+        }
     }
-    Some(renewals)
+    (!paths.is_empty()).then(|| CopyOrigin {
+        node: *id,
+        folder: source.folder.clone(),
+        owner,
+        paths,
+    })
+}
+
+/// Whether all tasks of a service are on the node that renews its copies, and `project` has each of their files.
+pub fn is_renewed_by_node(state: &State, service: &Service, project: &StackSpec) -> bool {
+    copy_renewal(state, service).is_some_and(|renewal| {
+        let live = state.tasks_of_service(service.id).filter(|task| task.is_live());
+        let is_named = |target: &Path| {
+            renewal
+                .origin
+                .paths
+                .iter()
+                .any(|own| Path::new(&own.target) == target)
+        };
+        live.filter_map(|task| task.node)
+            .all(|node| node == renewal.origin.node)
+            && compare(state, service, project)
+                .iter()
+                .all(|((.., target), mount)| {
+                    !mount.on_disk.is_empty() && (is_named(target) || !mount.is_outdated())
+                })
+    })
 }
 
 /// As [`super::switch_services`]. The services that get new tasks also get new copies from `project`, or a warning. A caller that cannot
@@ -532,8 +495,7 @@ fn replace_files(
 
 #[cfg(test)]
 mod tests {
-    use model::Level;
-    use model::spec::{Mount, Reading, STACK_LABEL, TmpfsMount};
+    use model::spec::{Mount, MountKind, Reading, STACK_LABEL, TmpfsMount};
 
     use super::*;
     use crate::admit::deploy_stack;
@@ -616,32 +578,54 @@ mod tests {
         }
     }
 
+    fn on_node(folder: &str, image: &str, files: &str, trusted_owner: Option<u32>) -> StackSpec {
+        let mut stack = project(folder, image, "conf", files);
+        let source = Arc::make_mut(stack.source.as_mut().unwrap());
+        source.origin = StackOrigin::Node {
+            id: model::NodeId(1),
+            host: "one".into(),
+        };
+        source.trusted_owner = trusted_owner;
+        stack
+    }
+
+    fn renewal(sim: &Sim) -> Option<model::object::CopyRenewal> {
+        copy_renewal(&sim.state, sim.state.services().next().unwrap())
+    }
+
     #[test]
-    fn only_the_container_of_an_administrator_gets_files_from_its_folder() {
-        for row @ (trusted_owner, image, folder, files, wanted) in [
-            (Some(0), "v1", "/st", "a=3 c=4", "34"),
-            (Some(0), "v1", "/st", "a=1 b=2", "12"),
-            (Some(0), "v1", "/st", "", ""),
-            (Some(0), "v1", "/clone", "a=3", ""),
-            (Some(0), "v2", "/st", "a=3", ""),
-            (None, "v1", "/st", "a=3", ""),
+    fn a_node_reads_only_what_an_administrator_has_named() {
+        for row @ (first, second, folder, image, wanted) in [
+            (None, Some(0), "/st", "v1", Some("/st conf /conf")),
+            (Some(0), Some(0), "/clone", "v1", Some("/st conf /conf")),
+            (Some(0), None, "/st", "v2", None),
+            (None, None, "/st", "v1", None),
         ] {
-            let (mut sim, mut first) = (Sim::new(2), project("/st", "v1", "conf", "a=1 b=2"));
-            Arc::make_mut(first.source.as_mut().unwrap()).trusted_owner = trusted_owner;
-            deploy(&mut sim, first);
-            let mut by_hand = project("/st", image, "conf", "a=1 b=2");
-            by_hand.source = None;
-            deploy(&mut sim, by_hand);
-            let (task, sent) = (sim.running()[0].id, project(folder, "v1", "conf", files));
-            let service = sim.state.services().next().unwrap();
-            let mounts = renewal_in_place(&sim.state, service, task, "", &sent).unwrap_or_default();
-            let found = Vec::from_iter(mounts.iter().flat_map(|own| &own.files).map(|file| file.2));
-            assert_eq!(found.concat(), wanted.as_bytes(), "{row:?}");
-            assert!(
-                mounts
-                    .iter()
-                    .all(|own| own.folder.as_deref() == Some(Path::new("/conf")))
-            );
+            let mut sim = Sim::new(2);
+            sim.write_at(Level::NAMED_COPIES);
+            deploy(&mut sim, on_node("/st", "v1", "a=1", first));
+            let task = sim.running()[0].id;
+            deploy(&mut sim, on_node(folder, image, "a=1", second));
+            let found = renewal(&sim).map(|own| own.origin);
+            let found =
+                found.map(|own| format!("{} {} {}", own.folder, own.paths[0].source, own.paths[0].target));
+            assert_eq!(found.as_deref(), wanted, "{row:?}");
+            assert_eq!(sim.running()[0].id == task, image == "v1", "{row:?}");
+        }
+    }
+
+    #[test]
+    fn a_rollback_holds_the_copies_and_other_containers_get_none() {
+        for (image, is_held) in [("v1", Some(true)), ("v2", None)] {
+            let mut sim = Sim::new(2);
+            sim.write_at(Level::NAMED_COPIES);
+            deploy(&mut sim, on_node("/st", "v1", "a=1", Some(0)));
+            deploy(&mut sim, on_node("/st", image, "a=2", Some(0)));
+            assert_eq!(renewal(&sim).unwrap().held_since, None);
+            let now = sim.now;
+            let made = crate::admit::rollback_service(&sim.state, "web", None, None, now);
+            sim.admit(made);
+            assert_eq!(renewal(&sim).map(|own| own.held_since >= Some(now)), is_held);
         }
     }
 

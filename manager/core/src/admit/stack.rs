@@ -132,7 +132,11 @@ pub(super) fn deploy_part(
         stack.phase == DeployPhase::Rest && state.stack(&stack.namespace).is_some_and(|s| s.steps.is_some());
     super::deploy_phases::narrow(state, &mut stack, only);
     change.scratch.occasion.continues_revision = stack.release.is_some();
+    let sent = super::copied_files::sent_files(state, &stack);
     change.deploy(stack, prune, now, ids)?;
+    if let Some(sent) = &sent {
+        super::copied_files::record_paths(state, &mut change.scratch, sent);
+    }
     change.scratch.occasion.sent = change.changes.iter().map(|c| c.key).collect();
     change.finish()
 }

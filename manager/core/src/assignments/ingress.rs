@@ -201,6 +201,7 @@ impl Routing {
                 .filter(|own| Some(own.project) == stack_of_service(service))
                 .filter_map(ProjectContainer::name_stem)
                 .collect(),
+            copy_renewal: orchestrate::copied_mounts::copy_renewal(state, service).map(Arc::new),
             name_vips: service.endpoint.name_vips.clone(),
             prepared: prepared.into_iter().collect(),
             canary_weight: service.canary_split().and_then(|split| split.weight),

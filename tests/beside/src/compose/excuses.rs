@@ -10,7 +10,7 @@ use crate::process::step_of;
 
 const PAGE: &str = include_str!("../../../../docs/reference/stacks/compose-differences.md");
 
-const NO_EMPTY_START: &str = "no-empty-start";
+pub(super) const NO_EMPTY_START: &str = "no-empty-start";
 const NO_SECOND_WRITER: &str = "no-second-writer";
 const ONLY_WHAT_IS_NAMED: &str = "only-what-is-named";
 const PROJECT_NODE: &str = "project-node";
@@ -20,7 +20,7 @@ const PULLS: &str = "pulls";
 const RESTART_RULES: &str = "restart-rules";
 const BUILDS: &str = "builds";
 const SECRET_VALUES: &str = "secret-values";
-const COPIED_FILES: &str = "copied-files";
+pub(super) const COPIED_FILES: &str = "copied-files";
 const ANONYMOUS_VOLUMES: &str = "anonymous-volumes";
 
 /// The aspect that names the image of a container, and its build.
@@ -28,11 +28,10 @@ const IMAGE: &str = "variable IMAGE";
 
 /// The names in the first column of the page.
 fn rows() -> impl Iterator<Item = &'static str> {
-    PAGE.lines()
-        .filter_map(|line| line.strip_prefix("| `")?.split('`').next())
+    crate::verdict::listed_rows(PAGE)
 }
 
-fn is_listed(name: &str) -> bool {
+pub(super) fn is_listed(name: &str) -> bool {
     rows().any(|row| row == name)
 }
 
@@ -487,7 +486,13 @@ impl History<'_> {
             .seen
             .last()
             .map_or(&[][..], |seen| seen.values(service, &mismatch.aspect));
+        // A single replica is on the node that has the folder, unless another host has deployed.
+        let is_renewed = !self.has_other_origin
+            && mismatch.found.len() == 1
+            && (matches!(self.step(), Step::Crash { crash, .. } if crash == service)
+                || (matches!(line.verb, "exec" | "kill") && line.arguments.contains(&service)));
         is_left_alone
+            && !is_renewed
             && !is_deployed
             && has_all_values(mismatch)
             && mismatch
@@ -496,17 +501,22 @@ impl History<'_> {
                 .all(|content| before.contains(content) || mismatch.expected.contains(content))
     }
 
-    /// Whether a deploy has made new containers, which have another copy than the last ones.
+    /// Whether a deploy has made new containers, for a file that was edited since a command last started the service.
     fn is_replaced_for_a_copy(&self, mismatch: &Mismatch, found: &Observation) -> bool {
         let subject = &mismatch.subject;
         let Some(last) = self.seen.iter().rposition(|seen| seen.0.contains_key(subject)) else {
             return false;
         };
+        let started = (0..=last).rfind(|&step| {
+            let fates = self.seen[step].values(subject, FATE);
+            self.steps()[step].line().verb != "crash" && fates.iter().any(|fate| fate != KEPT)
+        });
+        let stored = &self.seen[started.unwrap_or(last)];
         let is_renewed = |aspect| {
             found
                 .values(subject, aspect)
                 .iter()
-                .any(|content| !self.seen[last].values(subject, aspect).contains(content))
+                .any(|content| !stored.values(subject, aspect).contains(content))
         };
         has_all_values(mismatch)
             && mismatch.found.iter().all(|fate| fate == NEW)

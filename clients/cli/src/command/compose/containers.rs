@@ -52,10 +52,13 @@ pub(super) async fn exec(
 ) -> Result<u8, Fail> {
     let key = project.resolve(&args.words.remove(0), &mut args.how.choice.container_name);
     let tasks = project.some_running(client, &key, args.index).await?;
+    for member in project.choose(&[key], false)? {
+        if let Some(warning) = client::stack::outdated_copies(client, options, &member.service).await {
+            render::warn(&warning);
+        }
+    }
     args.how.tty &= !args.no_tty && !args.detach && is_at_terminal();
     let located = container_of(client, &tasks[0]).await?;
-    let chosen = args.how.choice.apply(located.clone()).await?;
-    chosen.renew_copies(client, Some(options)).await;
     exec::run(located, args.how, args.words, args.detach).await
 }
 
@@ -337,13 +340,13 @@ pub(super) async fn signal(
 ) -> Result<u8, Fail> {
     let mut tasks = Vec::new();
     for member in project.active(keys, one_offs)? {
+        if let Some(warning) = client::stack::outdated_copies(client, options, &member.service).await {
+            render::warn(&warning);
+        }
         tasks.extend(member.tasks(client, None).await?);
     }
     for task in tasks.iter().filter(|task| has_process(task)) {
         let mut located = container_of(client, task).await?;
-        if !client::stack::is_kill(signal) {
-            located.renew_copies(client, Some(options)).await;
-        }
         change(&mut located.host, &located.container, Change::Kill(signal.into())).await?;
     }
     Ok(0)

@@ -139,9 +139,9 @@ pub(super) async fn change_service(
         let reloads = matches!(wanted, Change::Kill(signal) if !is_kill(signal));
         if starts && named.is_whole() {
             copies = read_copies(client, &here, std::slice::from_ref(&named.service)).await;
-        } else if reloads && let Ok(located) = &target.located {
-            located.renew_copies(client, Some(&here)).await;
-        } else if starts && let Some(warning) = outdated_copies(client, &here, &named.service).await {
+        } else if (starts || reloads)
+            && let Some(warning) = outdated_copies(client, &here, &named.service).await
+        {
             render::warn(&warning);
         }
         if let Some(reply) = named

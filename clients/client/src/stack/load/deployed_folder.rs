@@ -127,6 +127,18 @@ mod tests {
     use super::*;
 
     #[test]
+    fn no_link_leads_out_of_the_folder() {
+        let above = tempfile::tempdir().unwrap();
+        let at = |path: &str| above.path().join(path).display().to_string();
+        std::fs::create_dir(at("shop")).unwrap();
+        for (link, file, is_read) in [("shop/in", "shop/own", true), ("shop/out", "other", false)] {
+            std::fs::write(at(file), "1").unwrap();
+            std::os::unix::fs::symlink(at(file), at(link)).unwrap();
+            assert_eq!(LastingFiles::of(&at("shop")).read(&at(link), 1).is_ok(), is_read);
+        }
+    }
+
+    #[test]
     fn only_the_folder_of_an_administrator_on_this_node_opens() {
         let (here, owner) = (ProjectNode::Local(NodeId(1)), Disk.entry("/").unwrap().uid);
         for (node, folder, trusted_owner, opens) in [

@@ -28,23 +28,6 @@ pub(super) fn switch_decision(
     }))
 }
 
-fn renewed_mount(mount: admit::MountRenewal<'_>) -> wire::RenewedMount {
-    let files = mount
-        .files
-        .into_iter()
-        .map(|(path, access, content)| wire::RenewedFile {
-            path: path.display().to_string(),
-            content: content.to_vec(),
-            uid: access.uid,
-            gid: access.gid,
-            mode: access.mode,
-        });
-    wire::RenewedMount {
-        folder: mount.folder.map(|path| path.display().to_string()),
-        files: files.collect(),
-    }
-}
-
 pub(super) fn compare(
     sight: Sight<'_>,
     request: &wire::CompareCopiesRequest,
@@ -59,12 +42,8 @@ pub(super) fn compare(
         .map(StackSpec::try_from)
         .transpose()?
         .unwrap_or_default();
-    let mounts =
-        request.task.parse().ok().and_then(|task| {
-            admit::renewal_in_place(sight.state, service, task, &request.container, &project)
-        });
     Ok(wire::CompareCopiesReply {
-        mounts: mounts.into_iter().flatten().map(renewed_mount).collect(),
+        is_renewed_by_node: admit::is_renewed_by_node(sight.state, service, &project),
         warning: admit::outdated_copies(sight.state, service, &project),
     })
 }

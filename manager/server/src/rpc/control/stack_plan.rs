@@ -143,7 +143,9 @@ fn object(change: &ObjectChange, room: &mut usize) -> wire::PlannedObject {
     let convert = |object: &Object| {
         let mut wire = without_secrets(object);
         match &mut wire.object {
-            Some(types::object::Object::Service(service)) => service.previous_spec = None,
+            Some(types::object::Object::Service(service)) => {
+                (service.previous_spec, service.named_copies) = (None, None);
+            }
             Some(types::object::Object::Config(config)) if !has_data => {
                 config.spec.iter_mut().for_each(|spec| spec.data.clear());
             }

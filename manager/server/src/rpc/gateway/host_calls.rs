@@ -499,7 +499,6 @@ fn change_in_words(change: &w::change_container_request::Change) -> String {
         C::Unpause(_) => "unpause".into(),
         C::Rename(name) => format!("rename to {name:.200}"),
         C::Update(_) => "update".into(),
-        C::Renew(_) => "renew copied files".into(),
     }
 }
 

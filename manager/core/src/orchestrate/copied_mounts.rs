@@ -1,0 +1,100 @@
+//! Finds the mounts that copied files stand for, and decides whether a node may renew them.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
+use model::object::{CopyRenewal, Key, Service};
+use model::spec::{
+    ConfigRef, ContainerSpec, FILE_PATH_LABEL, MountKind, PROJECT_FILE_LABEL, SecretRef, TaskSpec,
+};
+
+use crate::state::{Kind, State, references};
+
+pub(crate) fn secret_path(file: &SecretRef) -> PathBuf {
+    Path::new("/run/secrets").join(&file.target.name)
+}
+
+pub(crate) fn config_path(file: &ConfigRef) -> PathBuf {
+    Path::new("/").join(&file.target.name)
+}
+
+/// The source and the target of the mount that a copy stands for. A copied folder is a read-only tmpfs with its files in it.
+pub(crate) fn mount_of(container: &ContainerSpec, source: &str, target: &Path) -> (PathBuf, PathBuf) {
+    let mut folders = container
+        .mounts
+        .iter()
+        .filter(|m| m.read_only && matches!(m.kind, MountKind::Tmpfs(_)));
+    let inner = folders.find_map(|folder| target.strip_prefix(&folder.target).ok());
+    let depth = inner
+        .filter(|inner| Path::new(source).ends_with(inner))
+        .map_or(0, |inner| inner.iter().count());
+    let above = |path: &Path| path.ancestors().nth(depth).unwrap_or(path).to_owned();
+    (above(Path::new(source)), above(target))
+}
+
+/// Whether two specs differ at most in restarts, and in what their copied mounts contain.
+pub(crate) fn differ_only_in_copies(state: &State, was: &TaskSpec, is: &TaskSpec) -> bool {
+    let bare = |spec: &TaskSpec| {
+        let (mut spec, mut mounts) = (spec.clone(), BTreeSet::new());
+        spec.force_update = 0;
+        for (place, container) in spec.containers_mut().enumerate() {
+            let whole = container.clone();
+            // An earlier version may be gone. That of the same name has the same path.
+            let mut stays = |key: Key, kind: Kind, name: &str, at: PathBuf| {
+                let file = state
+                    .object(key)
+                    .or_else(|| state.object(state.named(kind, name)?));
+                let Some(file) = file else {
+                    return false;
+                };
+                let path = file.heading().and_then(|own| {
+                    own.labels
+                        .get(PROJECT_FILE_LABEL)
+                        .or(own.labels.get(FILE_PATH_LABEL))
+                });
+                mounts.extend(path.map(|path| (place, mount_of(&whole, path, &at))));
+                path.is_none()
+            };
+            container.secrets.retain(|file| {
+                !file.variable.is_empty()
+                    || stays(Key::Secret(file.id), Kind::Secret, &file.name, secret_path(file))
+            });
+            container
+                .configs
+                .retain(|file| stays(Key::Config(file.id), Kind::Config, &file.name, config_path(file)));
+        }
+        (spec, mounts)
+    };
+    let (was, is) = (bare(was), bare(is));
+    was.0.runs_like(&is.0) && was.1 == is.1
+}
+
+/// What a node may read for a service; absent: nothing, as after a command that has changed more than the copies of its containers.
+pub(crate) fn copy_renewal(state: &State, service: &Service) -> Option<CopyRenewal> {
+    let (named, task) = (service.named_copies.as_ref()?, &service.spec.task);
+    if named.task != *task && !differ_only_in_copies(state, &named.task, task) {
+        return None;
+    }
+    let stored = BTreeSet::from_iter(references(task));
+    let has_stored = |other: &TaskSpec| BTreeSet::from_iter(references(other)) == stored;
+    // A later restart or change of the replicas must not begin the hold again.
+    let earlier = service
+        .history
+        .iter()
+        .rev()
+        .take_while(|own| has_stored(&own.spec.task));
+    let chosen = earlier
+        .map(|own| &own.origin)
+        .chain(&service.origin)
+        .map(|own| own.at)
+        .min();
+    let current = state
+        .tasks_of_service(service.id)
+        .filter(|own| own.is_live() && service.is_current(own));
+    let revisions = BTreeSet::from_iter(current.map(|own| own.spec_version).chain([service.spec_version]));
+    Some(CopyRenewal {
+        origin: named.origin.clone(),
+        revisions: Vec::from_iter(revisions),
+        held_since: chosen.filter(|_| !has_stored(&named.task)),
+    })
+}

@@ -1,0 +1,52 @@
+//! The paths from which a node renews the copied files of a project's service.
+
+use crate::spec::TaskSpec;
+use crate::{NodeId, Timestamp};
+
+/// What an administrator has named in a deploy on a node. It is in no spec, so no request can set it and no task restarts for it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NamedCopies {
+    /// Where the files are.
+    pub origin: CopyOrigin,
+    /// The containers of that deploy. Others get no later files.
+    pub task: TaskSpec,
+}
+
+/// The originals of the copied files of a service.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct CopyOrigin {
+    /// The node that has the folder.
+    pub node: NodeId,
+    /// The absolute folder of the project.
+    pub folder: String,
+    /// The user ID of the folder's owner at the deploy.
+    pub owner: u32,
+    /// The files and folders that Compose would mount.
+    pub paths: Vec<CopiedPath>,
+}
+
+/// A file or folder of which a container has a copy.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct CopiedPath {
+    /// Name of the container; empty: the first one.
+    pub companion: String,
+    /// The path on the node: in the project's folder, or absolute.
+    pub source: String,
+    /// The absolute path in the container.
+    pub target: String,
+    /// Whether it is a folder, which gains and loses files.
+    pub is_folder: bool,
+    /// Whether the spec sets owner and mode, as for a secret with `file:`.
+    pub keeps_access: bool,
+}
+
+/// The permission for a node to renew the copies of a service.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct CopyRenewal {
+    /// Where the files are.
+    pub origin: CopyOrigin,
+    /// The numbers of the specs whose tasks get them.
+    pub revisions: Vec<u64>,
+    /// When a rollback or a restart has chosen the stored copies. Only a path that has changed since then replaces them.
+    pub held_since: Option<Timestamp>,
+}
