@@ -177,4 +177,5 @@ fn node_renews_copies(bed: &Bed, folder: &Path) -> Outcome {
         let first = bed.ok(1, "exec front-proxy-1 cat /first").unwrap_or_default();
         Ok(is(first.trim().to_owned(), "valid".to_owned()))
     })
+    .map(drop)
 }
