@@ -35,6 +35,7 @@ mod pin;
 mod placement;
 mod planner;
 mod project_networks;
+mod project_warnings;
 mod reach;
 mod rebalance;
 mod releases;

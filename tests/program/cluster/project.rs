@@ -451,6 +451,8 @@ pub(crate) fn serves_scripts(bed: &Bed) -> Outcome {
         equal(line, said.contains("until the next deploy"), changes)?;
     }
     contains(&run("exec proxy cat /mark", 0)?, "renewed")?;
+    bed.ok(1, "network connect edge habits-proxy-1")?;
+    contains(&run("up -d proxy", 0)?, "leaves the network edge")?;
 
     for (flag, runs) in [("", 1), ("", 2), (" -V", 1), ("", 2)] {
         run(&format!("up{flag} --exit-code-from test test"), runs)?;
@@ -467,7 +469,7 @@ fn serves_a_unit(bed: &Bed) -> Outcome {
     let text = format!("services: {{app: {{{app}, volumes: ['{}:/d']}}}}", data.display());
     fs::write(folder.join("compose.yaml"), text)?;
     let log = folder.join("log");
-    for by_signal in [true, false] {
+    for (by_signal, code) in [(true, 130), (false, 0)] {
         let mut command = bed.host(1).command(&["up", "--foreground"]);
         let mut up = command
             .current_dir(&folder)
@@ -491,7 +493,7 @@ fn serves_a_unit(bed: &Bed) -> Outcome {
         up.kill()?;
         let status = up.wait()?;
         ended?;
-        equal("the exit code", status.code(), Some(0))?;
+        equal("the exit code", status.code(), Some(code))?;
         equal("running tasks", bed.running(1, "unit_app")?.len(), 0)?;
     }
     fs::remove_dir(&data)?;

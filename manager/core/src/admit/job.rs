@@ -124,6 +124,9 @@ pub fn run_job(state: &State, reference: &str, now: Timestamp) -> Result<Admitte
         let text = format!("job {name} is stopped: start it with `rswarm compose start`");
         return Err(Refusal::new(RefusalKind::InUse, text));
     }
+    if service.is_ended_one_off() {
+        crate::allocate::check_ports_free(state, service)?;
+    }
     if !job::begin(state, service, &mut status, None, now) {
         let active: Vec<String> = status.active().map(|r| r.iteration.to_string()).collect();
         let why = match job::concurrency(&service.spec) {

@@ -83,6 +83,8 @@ pub(super) fn deploy_part(
     change.scratch.occasion.kind = RevisionKind::Deploy;
     change.warnings = super::generated_secrets::keep_secrets(state, &mut stack)?;
     change.warnings.extend(left_behind);
+    let lost_networks = super::project_warnings::of_deploy(state, &stack);
+    change.warnings.extend(lost_networks);
     change.warnings.extend(dependencies::skip(state, &mut stack));
     super::hook_jobs::avoid_deadlocks(state, &mut stack);
     let skipped = super::hook_jobs::choose(state, &mut change.scratch, &mut stack);

@@ -426,3 +426,17 @@ fn neither_a_token_nor_a_later_up_gives_a_project_a_home() {
     assert_eq!(nodes_after_up(&mut sim, "2 /shop x a=i:2 b=i:2", true), first);
     assert_eq!(sim.state.stack("shop").unwrap().home, None);
 }
+
+#[test]
+fn up_warns_of_a_service_that_has_lost_the_network_of_its_home() {
+    let mut sim = Sim::new(2);
+    nodes_after_up(&mut sim, "2 /shop x a=i:1", true);
+    for is_away in [false, true] {
+        let mut stack = project("2 /shop x a=i:1");
+        stack.services[0].task.host_network = true;
+        let admitted = admit::deploy_stack(&sim.state, stack, false, sim.now, &mut sim.ids).unwrap();
+        assert_eq!(admitted.warnings.concat().contains("the project's home"), is_away);
+        sim.node_spec(2, |node| node.availability = model::object::Availability::Drain);
+        sim.run(60);
+    }
+}

@@ -11,6 +11,8 @@ services:
     restart: always
     ports: ["8006:8080"]
     volumes: ["store:/data"]
+    # A preference overrides the home, so this volume can lie on another host than the folder.
+    deploy: {placement: {preferences: [{spread: node.labels.rack}]}}
   migrate:
     image: 127.0.0.1:5000/app:1
     command: [copy, /migrations/schema, /db/schema]

@@ -1,6 +1,7 @@
 //! `up --foreground`, which lives as long as its services. A unit of systemd needs that.
 
 use std::convert::Infallible;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use client::stack::{self, ProjectOptions};
@@ -28,11 +29,10 @@ struct StopSignals {
 }
 
 impl StopSignals {
-    /// Waits for a signal, and returns its exit code. For systemd, only 0 is a clean stop.
-    async fn next(&mut self) -> u8 {
+    async fn next(&mut self) {
         tokio::select! {
-            _ = self.interrupt.recv() => INTERRUPTED,
-            _ = self.terminate.recv() => 0,
+            _ = self.interrupt.recv() => {}
+            _ = self.terminate.recv() => {}
         }
     }
 }
@@ -73,28 +73,31 @@ async fn stay(client: &Client, options: ProjectOptions, mut args: UpOptions) -> 
     let limit = args.flags.stop_timeout.map(Duration::from_secs);
     // The logs must not wait for the health of the containers.
     args.deploy.waiting.detach = true;
-    let early = tokio::select! {
+    let is_sent = args.deploy.is_sent.clone();
+    let code = tokio::select! {
         biased;
-        code = signals.next() => Some(code),
-        code = Box::pin(plain::up(client, options.clone(), args)) => match code? {
-            // The signal is still there for the next wait.
-            0 | INTERRUPTED => None,
-            code => return Ok(code),
-        },
+        () = signals.next() => INTERRUPTED,
+        code = Box::pin(plain::up(client, options.clone(), args)) => code?,
     };
+    // Who gives up a build or a pull keeps the services of the last deploy.
+    if !matches!(code, 0 | INTERRUPTED) || !is_sent.load(Ordering::Relaxed) {
+        return Ok(code);
+    }
+    // One Ctrl-C can end the deploy and also wait here. It must not count twice.
+    if code == INTERRUPTED {
+        signals.interrupt = signal(SignalKind::interrupt())?;
+    }
     let project = Deployed::read(client, &options, true).await?;
     let keys = project.hosts_of(&keys);
     let members = project.active(&keys, false)?;
     let services = names(&members);
     let life = async {
-        let code = match early {
-            Some(code) => code,
-            None => tokio::select! {
-                code = signals.next() => code,
+        if code == 0 {
+            tokio::select! {
+                () = signals.next() => {}
                 () = until_ended(client, &project.name, &services) => return Ok(0),
-            },
-        };
-        render::progress("Stopping the services. A second signal kills them");
+            }
+        }
         // `down` may have removed some meanwhile.
         let present = stack::services_on_manager(client, &project.name).await?;
         let mut left = members.clone();
@@ -103,12 +106,23 @@ async fn stay(client: &Client, options: ProjectOptions, mut args: UpOptions) -> 
                 .iter()
                 .any(|own| own.spec.name == member.service.spec.name)
         });
+        // systemd sends its signal right after `ExecStop`, when Compose has already ended with 0.
+        let is_over = present
+            .iter()
+            .all(|own| own.is_stopped || !services.contains(&own.spec.name));
+        if code == 0 && is_over {
+            return Ok(0);
+        }
+        if left.is_empty() {
+            return Ok(INTERRUPTED);
+        }
+        render::progress("Stopping the services. A second signal kills them");
         tokio::select! {
             stopped = stop_members(client, &left, limit) => stopped?,
-            _ = signals.next() => warn(&stack::kill(client, &names(&left)).await?),
+            () = signals.next() => warn(&stack::kill(client, &names(&left)).await?),
         }
         tokio::time::sleep(POLL).await;
-        Ok::<_, Fail>(code)
+        Ok::<_, Fail>(INTERRUPTED)
     };
     tokio::select! {
         code = life => code,

@@ -1,6 +1,8 @@
 //! Deploys a project, or shows what its deploy would do.
 
 use std::ops::ControlFlow;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use client::stack::{DeployAttempts, ProjectOptions};
 use proto::control::DeployStackRequest;
@@ -31,6 +33,9 @@ pub(crate) struct DeployArgs {
     atomic: bool,
     #[command(flatten)]
     budget: BudgetFlag,
+    // Tells a caller that cancels the deploy whether it may have started services.
+    #[arg(skip)]
+    pub(crate) is_sent: Arc<AtomicBool>,
 }
 
 /// Returns the request of a deploy for a preview. Absent: there is no cluster, which the user has been told.
@@ -120,6 +125,7 @@ async fn try_deploy(
     let has_passwords = secrets.any(|spec| spec.generated.is_some());
     let hint = has_passwords
         .then(|| format!("`rswarm stack passwords {name}` lists the generated passwords, and prints one"));
+    args.is_sent.store(true, Ordering::Relaxed);
     let reply = match super::steps::send(client, request, &mut before, &args.waiting).await? {
         ControlFlow::Continue(reply) => reply,
         ControlFlow::Break(code) => return Ok(code),
