@@ -34,35 +34,20 @@ pub fn decode(mut bytes: Vec<u8>) -> Result<String, EncodingError> {
     String::from_utf16(&words).map_err(|_| EncodingError)
 }
 
-/// The text of an env file. As in Compose, its comments may be in another encoding, such as Windows-1252.
+/// The text of an env file. As in Compose, each byte that is no UTF-8 becomes U+FFFD, so a password keeps the value that it had there.
 ///
 /// # Errors
-/// As for [`decode`]. The encoding of a value is not guessed, because it may be a password.
+/// The file is not a text.
 pub fn decode_env(bytes: Vec<u8>) -> Result<String, EncodingError> {
-    if bytes.contains(&0) {
+    if bytes.contains(&0) || matches!(bytes[..], [0xff, 0xfe, ..] | [0xfe, 0xff, ..]) {
         return decode(bytes);
     }
     let mut text = String::new();
-    for line in model::bom::strip(bytes.as_slice()).split_inclusive(|byte| *byte == b'\n') {
-        let readable = line.utf8_chunks().next().map_or("", |chunk| chunk.valid());
-        if readable.len() < line.len() && !ends_in_comment(readable) {
-            return Err(EncodingError);
-        }
-        text.push_str(readable);
-        text.extend(line[readable.len()..].iter().copied().map(char::from));
+    for chunk in model::bom::strip(bytes.as_slice()).utf8_chunks() {
+        text.push_str(chunk.valid());
+        text.extend(chunk.invalid().iter().map(|_| char::REPLACEMENT_CHARACTER));
     }
     Ok(text)
-}
-
-fn ends_in_comment(line: &str) -> bool {
-    let is_whole_value = |before: &str| {
-        let is_paired = |quote: char| before.matches(quote).count().is_multiple_of(2);
-        is_paired('"') && is_paired('\'')
-    };
-    line.trim_start().starts_with('#')
-        || line
-            .split_once(" #")
-            .is_some_and(|(before, _)| is_whole_value(before))
 }
 
 #[cfg(test)]
@@ -100,11 +85,12 @@ mod tests {
     }
 
     #[test]
-    fn only_the_comments_of_an_env_file_may_be_in_windows_1252() {
-        let text = decode_env(b"# Gr\xf6\xdfe\r\nA='\xc3\xb6' # f\xfcr\n".to_vec());
-        assert_eq!(text.as_deref(), Ok("# Größe\r\nA='ö' # für\n"));
-        for wrong in [&b"A=\xf6"[..], b"A=a#\xf6", b"A='a #\xf6'"] {
-            assert!(decode_env(wrong.to_vec()).is_err(), "{wrong:?}");
-        }
+    fn an_env_file_in_windows_1252_has_the_values_that_compose_gives() {
+        let text = decode_env(b"A=gr\xf6\xdfe\r\nB='\xc3\xb6' # f\xfcr\n".to_vec());
+        assert_eq!(
+            text.as_deref(),
+            Ok("A=gr\u{fffd}\u{fffd}e\r\nB='ö' # f\u{fffd}r\n")
+        );
+        assert!(decode_env(b"A=\xf6\0".to_vec()).is_err());
     }
 }

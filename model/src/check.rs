@@ -37,6 +37,9 @@ pub use route_map::RouteMap;
 pub use service::{GROWTH_BYTES_MAX, changed_service, reserved_label, service};
 pub use stack::{StackObject, stack};
 
+/// Maximum size of one argument or `NAME=VALUE` with its final NUL, in bytes (`MAX_ARG_STRLEN` in execve(2)).
+pub const WORD_MAX: usize = 128 << 10;
+
 /// Maximum number of problems that one check returns.
 pub const PROBLEMS_MAX: usize = 100;
 /// Maximum number of labels of one object.

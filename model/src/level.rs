@@ -179,6 +179,8 @@ impl Level {
     pub const METADATA_GRANTS: Self = Self(8);
     /// A service may have more than 32 dependencies, and a container more than 15 MiB of secrets and configs.
     pub const LARGE_SERVICES: Self = Self(8);
+    /// The source of a stack names the data in Docker that its user has declined.
+    pub const DECLINED_DATA: Self = Self(8);
     /// Lowest level at which projects share networks, and keep ranges and earlier addresses. An older manager would ignore them.
     pub const PROJECT_NETWORKS: Self = Self(8);
     /// Lowest level at which a spec knows what its client has left out, a task takes a new placement, and a replaced config can be

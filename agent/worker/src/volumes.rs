@@ -39,6 +39,7 @@ pub(crate) use self::error::VolumeError;
 pub(crate) use self::handover::label_of;
 pub use self::home::volumes_with_data;
 pub(crate) use self::import::IMPORT_FOLDER;
+pub(crate) use self::unwritten::mark_of_files;
 use crate::blocking::in_place;
 use crate::clock::ClusterTime;
 use crate::file_servers::{FileServers, LONG_PATIENCE};

@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use super::{Problems, SpecPart, duration, health, volume};
+use super::{Problems, SpecPart, WORD_MAX, duration, health, volume};
 use crate::signal;
 use crate::spec::{ContainerSpec, IMAGE_MAX, ImageRef, Mount, MountKind, check_name, check_volume_name};
 
@@ -168,6 +168,18 @@ fn words(c: &ContainerSpec, out: &mut Problems<'_>) {
         (SpecPart::Command, &c.args),
         (SpecPart::Environment, &c.env),
     ] {
+        if let Some(word) = words.iter().find(|w| w.len() >= WORD_MAX) {
+            let what = match word.split_once('=') {
+                Some((name, _)) if matches!(part, SpecPart::Environment) => {
+                    format!("the variable {name:.64}")
+                }
+                _ => "each argument and variable".to_owned(),
+            };
+            out.add(part, format!(
+                "{what} must be shorter than {} KiB, or Linux cannot start the program: put the text into a config or secret",
+                WORD_MAX >> 10
+            ));
+        }
         if words.iter().any(|w| w.contains('\0')) {
             out.add(
                 part,

@@ -86,6 +86,9 @@ pub struct StackSource {
     pub is_confined: bool,
     /// The place that may delete the stack's volumes; absent: that of this source. Only the managers set it.
     pub data_origin: Option<DataOrigin>,
+    /// The volumes of Docker that `--start-empty` has passed over, as `HOST/NAME`, each with the mark that its files had.
+    /// The managers add those of earlier deploys.
+    pub declined_data: BTreeMap<String, String>,
 }
 
 impl StackSource {
@@ -107,7 +110,11 @@ impl StackSource {
             &self.profiles,
             &self.omitted,
         ];
-        let pairs = self.files.iter().chain(&self.variables);
+        let pairs = self
+            .files
+            .iter()
+            .chain(&self.variables)
+            .chain(&self.declined_data);
         let texts = (origin
             .into_iter()
             .chain([&self.folder, &self.folder_id, &self.home]))
@@ -145,6 +152,7 @@ impl StackSource {
             is_too_large: true,
             is_edited: self.is_edited,
             trusted_owner: self.trusted_owner,
+            declined_data: self.declined_data.clone(),
             ..Self::default()
         }
     }

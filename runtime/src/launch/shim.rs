@@ -229,7 +229,12 @@ fn watch(plan: LaunchPlan, mut child: Child, caller: UnixStream) -> i32 {
     }
     answer(&caller, Ok(&running));
     drop(caller);
-    let LaunchPlan { dir, cgroups, .. } = plan;
+    let LaunchPlan {
+        dir, cgroups, rootfs, ..
+    } = plan;
+    // It has the bytes of all secrets and configs.
+    drop(rootfs);
+    sys::trim_allocator();
     let status = pump(&child, &cgroups, &mut writer, &mut clients, lease);
     let (code, signal) = sys::decode(status);
     let exit = ExitStatus {

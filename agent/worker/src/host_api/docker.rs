@@ -15,7 +15,7 @@ use crate::blocking::blocking;
 use crate::clock::now;
 use crate::docker_folder::{DockerFileError, DockerFolder, StoredDockerContainer, host_report};
 use crate::manager_session::VOLUME_ANSWER_LIMIT;
-use crate::volumes::{IMPORT_FOLDER, VolumeRecord, Volumes};
+use crate::volumes::{IMPORT_FOLDER, VolumeRecord, Volumes, mark_of_files};
 
 /// Time between two reports of a copy. A copy ends this long after its client has left.
 const REPORT_EVERY: Duration = Duration::from_secs(1);
@@ -155,7 +155,9 @@ fn read_project(volumes: &Volumes, request: w::InspectDockerRequest) -> Result<w
             .filter(|own| is_mount && own.options == found.options);
         let copies =
             copies.map(|(own, origin)| (own.clone(), !request.skips_comparison && origin.is_outdated()));
+        let mark = (request.wants_marks && !is_mount).then(|| mark_of_files(&found.folder));
         reply.volumes.push(w::DockerVolume {
+            mark: mark.flatten().unwrap_or_default(),
             folder: if is_mount {
                 String::new()
             } else {

@@ -23,6 +23,12 @@ pub(super) struct ChangeTimes {
     nanoseconds: i64,
 }
 
+/// A text that changes with each write in a folder. `None`: the folder cannot be read.
+pub(crate) fn mark_of_files(folder: &Path) -> Option<String> {
+    let sum = change_times(folder, usize::MAX).ok()??;
+    Some(format!("{}-{}-{:x}", sum.names, sum.bytes, sum.nanoseconds))
+}
+
 /// The record of a copy that its home has offered as unwritten.
 #[derive(Serialize, Deserialize)]
 struct UnwrittenCopy {

@@ -1,6 +1,7 @@
 //! Files, charts and variables become a project. Only the stored release of a stack comes from the daemon.
 
 pub(super) mod chart;
+mod chart_login;
 pub(super) mod declared;
 pub(super) mod deployed_folder;
 pub(super) mod generated;

@@ -1,6 +1,7 @@
 //! Refuses a service whose secrets and configs no node could hand to a container, before its tasks stop for them.
 
 use model::Level;
+use model::check::WORD_MAX;
 use model::spec::{ContainerSpec, ServiceSpec};
 
 use super::{Refusal, level};
@@ -27,12 +28,30 @@ fn file_bytes(state: &State, spec: &ServiceSpec) -> usize {
     spec.task.containers().map(of_one).max().unwrap_or(0)
 }
 
+/// The name of a variable whose secret is too long for the kernel.
+fn long_variable<'a>(state: &State, spec: &'a ServiceSpec) -> Option<&'a str> {
+    let mut secrets = spec.task.containers().flat_map(|c| &c.secrets);
+    secrets.find_map(|r| {
+        let bytes = r.variable.len() + 1 + state.secret(r.id)?.spec.data.len();
+        (!r.variable.is_empty() && bytes >= WORD_MAX).then_some(r.variable.as_str())
+    })
+}
+
 /// Checks a spec with resolved references. If the `stored` one is above a limit already, only growth is refused.
 pub(super) fn check_files(
     state: &State,
     spec: &ServiceSpec,
     stored: Option<&ServiceSpec>,
 ) -> Result<(), Refusal> {
+    if let Some(name) = long_variable(state, spec)
+        && stored.and_then(|old| long_variable(state, old)) != Some(name)
+    {
+        return Err(Refusal::invalid(format!(
+            "service {}: the variable {name} must be shorter than {} KiB, or Linux cannot start the program: mount its secret as a file",
+            spec.name,
+            WORD_MAX >> 10
+        )));
+    }
     let bytes = file_bytes(state, spec);
     if bytes <= OLDER_FILES_MAX || stored.is_some_and(|old| bytes <= file_bytes(state, old)) {
         return Ok(());
@@ -168,6 +187,41 @@ mod tests {
             });
             assert!(within.is_empty(), "{within:?}");
             assert!(beyond[0].message.contains(wanted), "{beyond:?}");
+        }
+    }
+
+    #[test]
+    fn a_variable_must_fit_the_kernel_also_if_a_secret_fills_it() {
+        for (bytes, is_refused) in [(WORD_MAX - 3, false), (WORD_MAX - 2, true)] {
+            let (mut sim, value) = (Sim::new(0), "x".repeat(bytes));
+            sim.write_at(Level::OURS);
+            let (mut plain, mut filled) = (spec("a", 1), spec("a", 1));
+            plain.task.container.env = vec![format!("V={value}")];
+            let secret = model::spec::SecretSpec {
+                name: "long".into(),
+                data: value.into_bytes(),
+                ..Default::default()
+            };
+            let made = admit::create_file(&sim.state, secret, sim.now, &mut sim.ids);
+            sim.admit(made);
+            filled.task.container.secrets = vec![model::spec::SecretRef {
+                id: model::SecretId::NIL,
+                name: "long".into(),
+                target: FileTarget {
+                    name: String::new(),
+                    uid: 0,
+                    gid: 0,
+                    mode: 0,
+                },
+                variable: "V".into(),
+            }];
+            for web in [plain, filled] {
+                let refusal = admit::create_service(&sim.state, web, sim.now, &mut sim.ids).err();
+                let is_named = refusal
+                    .as_ref()
+                    .map(|why| why.to_string().contains("variable V must"));
+                assert_eq!(is_named, is_refused.then_some(true), "{refusal:?}");
+            }
         }
     }
 }

@@ -71,8 +71,10 @@ pub(super) fn admit_deploy(
     judge(&case, &GUARDS)?;
     let warnings = Vec::from_iter(empty_start::left_behind(&case));
     let data_origin = origin::of_data_after(&case);
-    if let Some(source) = &mut stack.source {
-        std::sync::Arc::make_mut(source).data_origin = data_origin;
+    let declined_data = empty_start::declined_after(&case);
+    if let Some(source) = stack.source.as_mut().map(std::sync::Arc::make_mut) {
+        source.data_origin = data_origin;
+        source.declined_data = declined_data;
     }
     Ok(warnings)
 }

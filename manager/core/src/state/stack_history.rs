@@ -134,6 +134,7 @@ pub(super) fn next(
         occasion.changes_origin
             || known.is_none_or(|old| {
                 !old.has_texts_of(new)
+                    || old.declined_data != new.declined_data
                     || (new.commit().is_some() && !old.has_place_of(new))
                     || (old.is_edited && !new.is_edited)
                     || (new.trusted_owner.is_some()

@@ -7,7 +7,7 @@ use client::stack::Frontend;
 use deploy::Converted;
 use model::compose_names::{PROJECT_LABEL, ProjectContainer};
 use model::spec::HOST_NETWORK;
-use proto::host::{ContainerRequest, DockerProject, ImageRequest, ResolveImageRequest};
+use proto::host::{ContainerRequest, DockerContainer, DockerProject, ImageRequest, ResolveImageRequest};
 use tokio::time::timeout;
 
 use crate::client::{Client, Fail};
@@ -105,14 +105,18 @@ impl ProjectNeeds {
         Ok(found.is_known || !found.digest.is_empty())
     }
 
+    /// Whether a container of Docker gets another name here, as one of Compose 1 does.
+    fn renames(&self, old: &DockerContainer) -> bool {
+        let usual = format!("{}-{}-{}", self.project, old.service, old.number);
+        !old.service.is_empty() && !self.names.contains(&old.name) && old.name != usual
+    }
+
     async fn warn_of_names(&self, client: &Client, docker: &DockerProject) {
-        for old in docker.containers.iter().filter(|old| !old.service.is_empty()) {
+        for old in docker.containers.iter().filter(|old| self.renames(old)) {
             let (name, key) = (&old.name, &old.service);
-            if !self.names.contains(name) && *name != format!("{}-{key}-{}", self.project, old.number) {
-                render::warn(&format!(
-                    "container {name} gets another name: if a proxy or a script uses this one, give service {key} `container_name: {name}`"
-                ));
-            }
+            render::warn(&format!(
+                "container {name} gets another name: if a proxy or a script uses this one, give service {key} `container_name: {name}`"
+            ));
         }
         for name in &self.names {
             let request = ContainerRequest {
@@ -129,6 +133,58 @@ impl ProjectNeeds {
                     "rswarm has another container {name} already: rename that one, or change `container_name`"
                 ));
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use client::stack::{FoundProject, Machine, ProjectOptions};
+    use deploy::ProjectNode;
+    use model::spec::Reading;
+
+    use super::*;
+
+    const FILE: &str = "
+services:
+  web: {image: 'own:1', build: ., networks: [proxy, default]}
+  jobs: {image: 'own:1', network_mode: host}
+  db: {image: 'postgres:17', container_name: rows}
+networks: {proxy: {external: true}}
+";
+
+    #[test]
+    fn a_project_needs_what_its_files_do_not_make() {
+        let folder = tempfile::tempdir().unwrap();
+        let file = folder.path().join("compose.yaml");
+        std::fs::write(&file, FILE).unwrap();
+        let options = ProjectOptions {
+            reading: Reading::Compose,
+            files: vec![file.display().to_string()],
+            name: Some("shop".into()),
+            ..ProjectOptions::default()
+        };
+        let machine = Machine::of_process().unwrap();
+        let mut project = FoundProject::find(&machine, &options, &Terminal::default())
+            .unwrap()
+            .load()
+            .unwrap();
+        let needs = ProjectNeeds::of(&project.convert(ProjectNode::Unknown, &[]).unwrap());
+        assert_eq!(needs.networks, ["proxy"]);
+        assert_eq!(needs.images, BTreeSet::from(["postgres:17".to_owned()]));
+        for (name, service, is_renamed) in [
+            ("shop-web-1", "web", false),
+            ("shop_web_1", "web", true),
+            ("rows", "db", false),
+            ("shop-web-run-1", "", false),
+        ] {
+            let old = DockerContainer {
+                name: name.into(),
+                service: service.into(),
+                number: 1,
+                ..DockerContainer::default()
+            };
+            assert_eq!(needs.renames(&old), is_renamed, "{name}");
         }
     }
 }

@@ -145,6 +145,7 @@ pub(super) async fn compose(client: &Client, args: MigrateComposeArgs) -> Result
         // The import compares by itself.
         skips_comparison: !args.way_back,
         finds_holders: false,
+        wants_marks: false,
     };
     let docker = client.host().inspect_docker(request).await?.into_inner();
     if docker.containers.is_empty() && docker.volumes.is_empty() {
@@ -353,6 +354,7 @@ async fn way_back(
         data_root: docker.data_root.clone(),
         skips_comparison: true,
         finds_holders: true,
+        wants_marks: false,
     };
     let elsewhere = client.host().inspect_docker(request).await?.into_inner().holders;
     let ours = client

@@ -72,7 +72,14 @@ pub(crate) fn decide(
         if stored.is_empty() {
             check_link(out, &view.info, view.source.as_ref(), draft.link_advice.clone())?;
         }
-        takeover::add_facts(view, out, stack, &earlier, options.start == Start::All)?;
+        takeover::add_facts(
+            view,
+            out,
+            stack,
+            &earlier,
+            options.start == Start::All,
+            options.start_empty,
+        )?;
     }
     manifest_gaps::check_names(view, out, project, &stack.services)?;
     external_networks::check(view, &stack.external_networks)?;

@@ -1,5 +1,6 @@
 //! Pairs the volumes of Docker with those of a stack.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
 use model::spec::{Mount, MountKind};
@@ -111,10 +112,12 @@ pub(crate) type DockerAnswer = (String, Result<DockerProject, String>);
 
 /// Describes the data that Docker has, or may have, for the volumes with these `names` and the anonymous ones, and that no copy has.
 /// A volume without a copy counts only if it `is_new` to the cluster.
+/// One that was `declined` with its present files does not count. The described ones are added there.
 pub(crate) fn left_in_docker(
     (host, answer): &DockerAnswer,
     project: &str,
     names: &[String],
+    declined: &mut BTreeMap<String, String>,
     is_new: impl Fn(&VolumePair<'_>) -> bool,
 ) -> Vec<String> {
     let docker = match answer {
@@ -143,7 +146,11 @@ pub(crate) fn left_in_docker(
     };
     volume_pairs(docker, project, names)
         .iter()
-        .filter_map(describe)
+        .filter_map(|pair| {
+            let (text, mark) = (describe(pair)?, &pair.source.mark);
+            let key = format!("{host}/{}", pair.source.name);
+            (mark.is_empty() || declined.insert(key, mark.clone()).as_ref() != Some(mark)).then_some(text)
+        })
         .collect()
 }
 
@@ -213,9 +220,36 @@ mod tests {
                 &("h1".into(), answer),
                 "shop",
                 &["empty", "taken", "reset", "newer"].map(String::from),
+                &mut BTreeMap::new(),
                 |_| is_new,
             );
             assert_eq!(left.len(), count, "{left:?}");
+        }
+    }
+
+    #[test]
+    fn an_answer_covers_only_the_files_that_it_named() {
+        let mut declined = BTreeMap::new();
+        for (host, mark, count) in [
+            ("h1", "1", 1),
+            ("h1", "1", 0),
+            ("h2", "1", 1),
+            ("h1", "2", 1),
+            ("h1", "", 1),
+            ("h1", "", 1),
+        ] {
+            let docker = DockerProject {
+                volumes: vec![DockerVolume {
+                    name: "data".into(),
+                    has_data: true,
+                    mark: mark.into(),
+                    ..DockerVolume::default()
+                }],
+                ..DockerProject::default()
+            };
+            let answer = (host.into(), Ok(docker));
+            let left = left_in_docker(&answer, "shop", &["data".into()], &mut declined, |_| true);
+            assert_eq!(left.len(), count, "{host} {mark}");
         }
     }
 }

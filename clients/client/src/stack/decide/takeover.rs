@@ -51,6 +51,7 @@ pub(super) fn add_facts(
     stack: &mut StackSpec,
     earlier: &[Arc<ServiceSpec>],
     starts_stopped: bool,
+    starts_empty: bool,
 ) -> Result<(), Halt> {
     let deployed = &view.deployed;
     let before = |new: &ServiceSpec| deployed.iter().find(|old| old.spec.name == new.name);
@@ -78,10 +79,13 @@ pub(super) fn add_facts(
         .filter(|name| !was_mounted(name))
         .chain(&names)
         .chain(&paths);
+    let declined = view.source.as_ref().map(|last| last.declined_data.clone());
+    let mut declined = declined.unwrap_or_default();
     let question = ViewQuestion::Docker {
         project: project.clone(),
         places: places.cloned().collect(),
         compares: opens_data,
+        wants_marks: starts_empty || !declined.is_empty(),
     };
     let answers = need(view.docker.as_deref(), question)?;
     opened.warnings(answers).iter().for_each(|text| out.warn(text));
@@ -101,12 +105,15 @@ pub(super) fn add_facts(
     };
     let mut elsewhere = Vec::new();
     for answer in answers {
-        elsewhere.extend(left_in_docker(answer, project, &names, is_new));
+        elsewhere.extend(left_in_docker(answer, project, &names, &mut declined, is_new));
         if let (host, Ok(docker)) = answer {
             elsewhere.extend(judge_host(view, out, stack, earlier, host, docker)?);
         }
     }
     stack.facts.get_or_insert_default().elsewhere.extend(elsewhere);
+    if starts_empty && let Some(source) = &mut stack.source {
+        Arc::make_mut(source).declined_data = declined;
+    }
     Ok(())
 }
 

@@ -78,6 +78,7 @@ pub(crate) enum ViewQuestion {
         project: String,
         places: Vec<String>,
         compares: bool,
+        wants_marks: bool,
     },
 
     // For the disk of this machine.

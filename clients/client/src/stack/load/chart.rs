@@ -11,6 +11,7 @@ use deploy::{ReadError, Source};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use super::chart_login::pull_commands;
 use super::lookup::LookupObjects;
 use super::machine::Machine;
 use super::render::RenderCall;
@@ -282,30 +283,24 @@ impl Chart {
 
     /// Fetches a remote chart once, so that all renderings have the same version.
     pub(crate) fn fetch(&mut self, machine: &Machine, choices: &ChartChoices) -> Result<(), String> {
-        let folder = tempfile::tempdir().map_err(|why| format!("create a temporary folder: {why}"))?;
+        let temporary = || tempfile::tempdir().map_err(|why| format!("create a temporary folder: {why}"));
+        let (folder, login) = (temporary()?, temporary()?);
         let path = folder.path().display().to_string();
-        let mut arguments = vec!["pull".to_owned(), format!("--destination={path}")];
-        arguments.extend(choices.download.iter().cloned());
-        arguments.extend(["--".to_owned(), self.place.clone()]);
-        let passwords = choices
-            .download
-            .iter()
-            .filter_map(|option| option.strip_prefix("--password="));
-        let call = RenderCall {
-            program: "helm",
-            arguments,
-            hidden: passwords
-                .filter(|text| text.len() >= HIDDEN_BYTES_MIN)
-                .map(str::to_owned)
-                .collect(),
-            ..RenderCall::default()
-        };
-        machine
-            .render(&call)
-            .map_err(|why| match is_url(&self.place) || choices.has_repository() {
-                true => why,
-                false => format!("there is no such file or folder, and {why}"),
-            })?;
+        let mut options = vec![format!("--destination={path}")];
+        options.extend(choices.download.iter().cloned());
+        for arguments in pull_commands(&self.place, &options, &login.path().display().to_string())? {
+            let call = RenderCall {
+                program: "helm",
+                arguments,
+                ..RenderCall::default()
+            };
+            machine
+                .render(&call)
+                .map_err(|why| match is_url(&self.place) || choices.has_repository() {
+                    true => why,
+                    false => format!("there is no such file or folder, and {why}"),
+                })?;
+        }
         let files = machine.files.list(&path).map_err(|why| why.to_string())?;
         let archive = files.first().ok_or("helm has fetched no archive")?;
         self.place = format!("{path}/{}", archive.name);

@@ -112,9 +112,10 @@ where
             project,
             places,
             compares,
+            wants_marks,
         } => {
             let limit = compares.then_some(COMPARISON_LIMIT);
-            view.docker = Some(ask_hosts(client, &project, &places, limit).await?);
+            view.docker = Some(ask_hosts(client, &project, &places, limit, wants_marks).await?);
         }
         ViewQuestion::NewFolders { paths, earlier } => {
             view.new_folders = Some(super::new_folders::find(client, paths, earlier).await?);

@@ -28,6 +28,7 @@ pub(crate) async fn ask_hosts<E: CallError>(
     project: &str,
     names: &[String],
     comparison: Option<Duration>,
+    wants_marks: bool,
 ) -> Result<Vec<DockerAnswer>, E> {
     let (called, mut questions) = (client.info().await?.node_id, Vec::new());
     for (node, _) in client.nodes(&[]).await? {
@@ -46,6 +47,7 @@ pub(crate) async fn ask_hosts<E: CallError>(
                 host.clone(),
                 InspectDockerRequest {
                     skips_comparison,
+                    wants_marks: wants_marks && !skips_comparison,
                     ..request.clone()
                 },
             );
@@ -67,7 +69,9 @@ pub(crate) async fn ask_hosts<E: CallError>(
             };
             let answers = match (ask(ANSWER_LIMIT, true).await, comparison) {
                 (Err(status), _) if !counts(&status) => Vec::new(),
-                (Ok(first), Some(limit)) if first.volumes.iter().any(was_copied) => {
+                (Ok(first), Some(limit))
+                    if first.volumes.iter().any(|own| wants_marks || was_copied(own)) =>
+                {
                     match ask(limit, false).await {
                         Ok(compared) => vec![Ok(compared)],
                         failed => vec![Ok(first), failed],
@@ -165,8 +169,14 @@ pub(crate) async fn check_start<E: CallError>(
         if places.is_empty() {
             continue;
         }
-        for answer in ask_hosts(client, &project, &places, Some(START_COMPARISON_LIMIT)).await? {
-            warnings.extend(left_in_docker(&answer, &project, &names, |_| false));
+        for answer in ask_hosts(client, &project, &places, Some(START_COMPARISON_LIMIT), false).await? {
+            warnings.extend(left_in_docker(
+                &answer,
+                &project,
+                &names,
+                &mut BTreeMap::new(),
+                |_| false,
+            ));
             if let (host, Ok(docker)) = answer
                 && let Some(why) = second_writer(&docker, &paths, None)
             {

@@ -1,8 +1,9 @@
 //! The guard "no empty start": a service gets no empty place where its data was, or while that data lies elsewhere.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
+use model::Level;
 use model::object::WorkKind;
 use model::spec::{ImageRef, Reading, ServiceSpec};
 
@@ -70,6 +71,25 @@ pub(super) fn check(case: &ProjectCase<'_>) -> Vec<String> {
         }
     }
     reasons
+}
+
+/// The data in Docker that this deploy or an earlier one has declined.
+pub(super) fn declined_after(case: &ProjectCase<'_>) -> BTreeMap<String, String> {
+    /// The user is asked again about further volumes.
+    const DECLINED_MAX: usize = 200;
+    if case.state.level() < Level::DECLINED_DATA {
+        return BTreeMap::new();
+    }
+    let mut all = case
+        .known
+        .map(|known| known.declined_data.clone())
+        .unwrap_or_default();
+    if let Some(here) = case.request.source
+        && case.request.deploy.is_some_and(|stack| stack.starts_empty)
+    {
+        all.extend(here.declined_data.clone());
+    }
+    all.into_iter().take(DECLINED_MAX).collect()
 }
 
 /// Names the data that an admitted deploy of a project no longer mounts.

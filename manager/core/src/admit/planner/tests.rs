@@ -465,6 +465,20 @@ fn an_empty_volume_is_refused_only_where_the_program_looks_for_its_data() {
 }
 
 #[test]
+fn only_start_empty_declines_data_in_docker_and_later_deploys_keep_that() {
+    let (world, mut sim) = (with_backup(1), Sim::new(2));
+    sim.write_at(model::Level::DECLINED_DATA);
+    for (volume, starts_empty, wanted) in [("h/a", false, ""), ("h/b", true, "h/b"), ("h/c", false, "h/b")] {
+        let mut stack = world.request(&world, |_| true);
+        stack.starts_empty = starts_empty;
+        Arc::make_mut(stack.source.as_mut().unwrap()).declined_data = [(volume.into(), "1".into())].into();
+        deploy(&mut sim, stack);
+        let source = sim.state.stack("shop").unwrap().source().unwrap();
+        assert_eq!(source.declined_data.keys().cloned().collect::<String>(), wanted);
+    }
+}
+
+#[test]
 fn a_refusal_sends_nobody_to_a_node_that_is_gone() {
     for (node, way_on) in [(1, "Run the command in the folder"), (9, "is a new node")] {
         let (first, mut sim) = (with_backup(node), Sim::new(2));
