@@ -112,6 +112,18 @@ pub(crate) fn differs(was: Option<&Object>, is: Option<&Object>) -> bool {
     }
 }
 
+/// Another machine or commit alone is no change: a pipeline would fill the history.
+fn needs_revision(after: &State, name: &str, old: &StackSource, new: &StackSource) -> bool {
+    !old.has_texts_of(new)
+        || old.declined_data != new.declined_data
+        || (new.commit().is_some() && !old.has_place_of(new))
+        || (old.is_edited && !new.is_edited)
+        || (new.trusted_owner.is_some()
+            && old.has_place_of(new)
+            && (new.trusted_owner, &new.folder) != (old.trusted_owner, &old.folder))
+        || replaces_data_folder(after, name, old, new)
+}
+
 /// The record of a stack after a decision that led from `before` to `after`, and made these changes of the stack's
 /// objects. `None` if the decision needs no revision.
 pub(super) fn next(
@@ -129,19 +141,8 @@ pub(super) fn next(
     let source = asked.and(occasion.source.as_ref());
     let known = stack.source().filter(|_| stack.removed_at().is_none());
     let new_source = source.filter(|_| source != known).cloned();
-    // Another machine or commit alone is no change: a pipeline would fill the history.
     let is_reworded = new_source.as_ref().is_some_and(|new| {
-        occasion.changes_origin
-            || known.is_none_or(|old| {
-                !old.has_texts_of(new)
-                    || old.declined_data != new.declined_data
-                    || (new.commit().is_some() && !old.has_place_of(new))
-                    || (old.is_edited && !new.is_edited)
-                    || (new.trusted_owner.is_some()
-                        && old.has_place_of(new)
-                        && (new.trusted_owner, &new.folder) != (old.trusted_owner, &old.folder))
-                    || replaces_data_folder(after, name, old, new)
-            })
+        occasion.changes_origin || known.is_none_or(|old| needs_revision(after, name, old, new))
     });
     let release = asked.and(occasion.release.as_ref());
     let new_release = release.filter(|_| release != before.release(name)).cloned();
