@@ -95,10 +95,10 @@ forms! {
     }
 }
 
+/// `Disable` is not read: no container has a label of SELinux.
 #[derive(Default, PartialEq, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 struct SelinuxContextJson {
-    disable: bool,
     user: String,
     role: String,
     #[serde(rename = "Type")]

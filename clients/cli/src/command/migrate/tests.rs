@@ -134,7 +134,7 @@ fn each_setting_is_expressed_or_named() {
             "seccomp",
         ),
         (
-            json!({"User": "u", "Privileges": {"SELinuxContext": {"Disable": true}}}),
+            json!({"User": "u", "Privileges": {"SELinuxContext": {"Type": "spc_t"}}}),
             none(),
             "user: u",
             "SELinuxContext",

@@ -224,7 +224,9 @@ fn null_means_the_same_as_an_absent_field() {
     assert_eq!(create(&json).labels["a"], "");
     // As docker-py writes a context that was not set.
     json["TaskTemplate"]["ContainerSpec"]["Privileges"] = json!({"SELinuxContext": {"Disable": false, "User": null, "Role": null, "Type": null, "Level": null}});
-    create(&json);
+    let unset = create(&json);
+    json["TaskTemplate"]["ContainerSpec"]["Privileges"]["SELinuxContext"]["Disable"] = json!(true);
+    assert_eq!(create(&json), unset);
 }
 
 #[test]

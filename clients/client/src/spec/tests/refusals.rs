@@ -202,7 +202,7 @@ fn settings_that_the_cluster_does_not_have_are_named() {
         ),
         (
             container("Privileges.SELinuxContext"),
-            json!({"Disable": true}),
+            json!({"Type": "spc_t"}),
             "SELinuxContext",
         ),
         (
