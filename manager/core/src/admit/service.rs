@@ -259,8 +259,12 @@ pub fn update_service(
     let service = named(state, reference, expected)?;
     let id = service.id;
     let mut scratch = Scratch::new(state);
-    let mut warnings = Vec::new();
+    let (mut warnings, unsent) = (Vec::new(), spec.unsent);
     change(&mut scratch, id, spec, now, &mut warnings)?;
+    // An equal spec is not stored, but Terraform and Ansible must read back the blocks that they have sent.
+    if unsent.0 != service.spec.unsent.0 && state.level() >= Level::DOCKER_MODEL {
+        scratch.edit_service(id, |s| Arc::make_mut(&mut s.spec).unsent = unsent);
+    }
     if scratch
         .service(id)
         .is_some_and(|new| only_reconnects(state, service, &new.spec))

@@ -300,6 +300,21 @@ fn an_update_without_a_change_is_remembered_until_the_next_change() {
     assert!(!update(&spec), "it has a new image");
 }
 
+#[test]
+fn an_update_that_only_adds_or_drops_defaults_is_stored_without_a_revision() {
+    let mut cluster = Cluster::at(model::Level::DOCKER_MODEL);
+    let mut spec = service("web");
+    let made = cluster.create(spec.clone());
+    cluster.commit(made);
+    for bits in [3, 1, 0] {
+        spec.unsent.0 = bits;
+        let changed = admit::update_service(&cluster.state, "web", None, spec.clone(), START);
+        cluster.commit(changed);
+        let web = cluster.state.services().next().expect("web");
+        assert_eq!((web.spec.unsent.0, web.spec_version), (bits, 1));
+    }
+}
+
 /// As in Docker, the network name `host` means the network of each node, and not a network of the cluster.
 #[test]
 fn a_service_in_the_host_network_is_in_no_other_network() {

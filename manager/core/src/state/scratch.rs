@@ -269,6 +269,12 @@ fn is_same(was: Option<&Object>, is: Option<&Object>) -> bool {
     {
         return false;
     }
+    // The equality of specs ignores this field.
+    if let (Some(Object::Service(was)), Some(Object::Service(is))) = (was, is)
+        && was.spec.unsent.0 != is.spec.unsent.0
+    {
+        return false;
+    }
     was == is
 }
 
