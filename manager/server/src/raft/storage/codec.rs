@@ -1,5 +1,6 @@
 //! Encodes transactions for the Raft log, and the cluster state for a snapshot.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, BufReader, Read};
 use std::path::Path;
@@ -86,10 +87,14 @@ struct NodeSeenRecord {
 /// Converts an object for the log. From [`Level::SHARED_SPECS`] on, a task contains its spec only if no task in `state` and no earlier
 /// task of the entry has the same.
 ///
-/// The named task needs no expected version. Only the planner creates tasks, with IDs that are never used again, and no entry changes
-/// the spec or the service labels of a task (`tests/simulator/invariants/task_is_fixed.rs`). So it has the same ones when the entry is applied,
-/// or it is deleted, which [`decode_txn`] notices.
-fn for_log(object: &Object, state: &State, specs: &mut SharedSpecs) -> types::Object {
+/// The named task needs no expected version. Only the planner creates tasks, with IDs that are never used again, and only it changes
+/// their specs. A task whose spec this entry has `changed` is not named for its old one. [`decode_txn`] notices a deleted task.
+fn for_log(
+    object: &Object,
+    state: &State,
+    changed: &BTreeSet<TaskId>,
+    specs: &mut SharedSpecs,
+) -> types::Object {
     let Object::Task(task) = object else {
         return object.into();
     };
@@ -100,7 +105,11 @@ fn for_log(object: &Object, state: &State, specs: &mut SharedSpecs) -> types::Ob
     shared_specs::as_object(match state.task(task.id).filter(is_alike) {
         Some(itself) => shared_specs::naming(task, itself.id),
         None => specs.write_task(task, || {
-            state.tasks_of_service(task.service).find(is_alike).cloned()
+            let others = state.tasks_of_service(task.service);
+            others
+                .filter(|t| !changed.contains(&t.id))
+                .find(is_alike)
+                .cloned()
         }),
     })
 }
@@ -108,13 +117,19 @@ fn for_log(object: &Object, state: &State, specs: &mut SharedSpecs) -> types::Ob
 /// Encodes a transaction and the time of its proposal. `state` is one that the log has reached.
 pub(crate) fn encode_txn(now: Timestamp, txn: &Txn, state: &State) -> Vec<u8> {
     let mut specs = SharedSpecs::default();
+    let changed = BTreeSet::from_iter(txn.actions.iter().filter_map(|action| {
+        let Action::Put(Object::Task(task)) = action else {
+            return None;
+        };
+        (!state.task(task.id)?.has_spec_of(task)).then_some(task.id)
+    }));
     let expect = |(key, version): &(Key, u64)| ExpectRecord {
         key: Some((*key).into()),
         version: *version,
     };
     let mut action = |action: &Action| ActionRecord {
         kind: Some(match action {
-            Action::Put(object) => ActionKind::Put(for_log(object, state, &mut specs)),
+            Action::Put(object) => ActionKind::Put(for_log(object, state, &changed, &mut specs)),
             Action::Delete(key) => ActionKind::Delete((*key).into()),
             Action::TaskStatus { node, task, status } => ActionKind::TaskStatus(TaskStatusRecord {
                 node: node.to_string(),
