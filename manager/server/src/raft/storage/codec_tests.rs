@@ -243,6 +243,23 @@ fn an_entry_that_names_the_spec_of_a_deleted_task_is_stale() {
 }
 
 #[test]
+fn a_new_task_keeps_the_spec_that_another_loses_in_the_same_entry() {
+    let mut follower = Follower::at(Level::SHARED_SPECS);
+    follower.admit(|state, now| admit::create_service(state, web(1), now, &mut RandomIds));
+    follower.settle();
+    let mut first = Task::clone(follower.state.tasks().next().unwrap());
+    let second = Task {
+        id: TaskId(2),
+        ..first.clone()
+    };
+    Arc::make_mut(&mut first.spec).placement.max_replicas_per_node = 7;
+    let actions = [first, second].map(|task| Action::Put(Object::Task(Arc::new(task))));
+    follower.act(actions.into());
+    let read = follower.state.task(TaskId(2)).unwrap();
+    assert_eq!(read.spec.placement.max_replicas_per_node, 0);
+}
+
+#[test]
 fn a_record_that_is_larger_than_any_limit_of_today_is_read() {
     let mut spec = web(0);
     spec.task.container.user = "x".repeat(OLD_RECORD_MAX);
