@@ -62,7 +62,7 @@ fn without_nulls(mut json: Value) -> Value {
 }
 
 /// Adds the fields that all objects of the cluster have.
-fn object(id: String, meta: Meta, own: Value) -> Value {
+pub(crate) fn object(id: String, meta: Meta, own: Value) -> Value {
     let common = [
         ("ID", id.into()),
         ("Version", json!({"Index": meta.version})),

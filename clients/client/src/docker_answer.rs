@@ -26,7 +26,7 @@ fn omitted_if_empty(parent: &str) -> &'static str {
         "Mounts" => "Source ReadOnly BindOptions VolumeOptions TmpfsOptions",
         "BindOptions" => "Propagation NonRecursive CreateMountpoint",
         "VolumeOptions" => "NoCopy Labels Subpath DriverConfig",
-        "Driver" | "DriverConfig" | "LogDriver" => "Name Options",
+        "Driver" | "DriverConfig" | "DriverConfiguration" | "DriverState" | "LogDriver" => "Name Options",
         "DNSConfig" => "Nameservers Search Options",
         "Healthcheck" => "Test",
         "Resources" | "Limits" | "Reservations" => "NanoCPUs MemoryBytes Pids GenericResources DiskBytes",
@@ -172,12 +172,35 @@ pub fn service(s: &Service, networks: &[Arc<Network>], with_defaults: bool) -> V
     json
 }
 
+/// A network as a task shows it.
+fn attached_network(n: &Network) -> Value {
+    let driver = json!({"Name": n.spec.driver, "Options": n.spec.options});
+    let pools = docker::network(n)["IPAM"]["Config"].take();
+    let shown = json!({
+        "Spec": {
+            "Name": n.spec.name, "Labels": n.spec.labels, "Scope": "swarm", "DriverConfiguration": driver,
+            "Attachable": n.spec.attachable.then_some(true), "Internal": n.spec.internal.then_some(true),
+            "Ingress": n.spec.ingress.then_some(true), "IPv6Enabled": n.spec.ipv6.then_some(true),
+        },
+        "DriverState": driver,
+        "IPAMOptions": {"Driver": {"Name": "default"}, "Configs": pools},
+    });
+    docker::object(n.id.to_string(), n.meta, shown)
+}
+
 /// A task. `unsent` is that of its service.
 pub fn task(t: &Task, networks: &[Arc<Network>], unsent: UnsentParts) -> Value {
     let mut json = docker::task(t, networks);
     let mut spec = docker::with(json!({}), [("TaskTemplate", json["Spec"].take())]);
     hide_defaults(&mut spec, unsent, t.iteration > 0, false);
     json["Spec"] = spec["TaskTemplate"].take();
+    for attachment in json["NetworksAttachments"].as_array_mut().into_iter().flatten() {
+        let id = attachment["Network"]["ID"].as_str();
+        let id = id.and_then(|id| id.parse::<model::NetworkId>().ok());
+        if let Some(network) = networks.iter().find(|n| Some(n.id) == id) {
+            attachment["Network"] = attached_network(network);
+        }
+    }
     if let Some(Value::Object(status)) = json.pointer_mut("/Status/ContainerStatus") {
         for name in ["PID", "ExitCode"] {
             status.entry(name).or_insert_with(|| json!(0));

@@ -129,6 +129,7 @@ fn shown(network: &Network) -> Value {
     let mut network = docker::network(network);
     network["Containers"] = json!({});
     network["ConfigFrom"] = json!({"Network": ""});
+    network["IPAM"]["Options"] = Value::Null;
     network["ConfigOnly"] = json!(false);
     network
 }

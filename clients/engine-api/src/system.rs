@@ -123,13 +123,17 @@ fn swarm(info: &Info) -> Value {
     let managers: Vec<Value> = (info.known_managers.iter())
         .map(|m| json!({"NodeID": m.node_id, "Addr": m.address}))
         .collect();
-    json!({
+    let mut shown = json!({
         "NodeID": info.node_id, "NodeAddr": address_without_port(&info.node_address),
         "LocalNodeState": node_state(info), "ControlAvailable": info.active && info.manager,
         "Error": info.error, "RemoteManagers": if managers.is_empty() { Value::Null } else { managers.into() },
-        "Nodes": info.nodes, "Managers": info.managers,
-        "Cluster": info.manager.then(|| json!({"ID": info.cluster_id})),
-    })
+    });
+    if info.manager {
+        shown["Nodes"] = json!(info.nodes);
+        shown["Managers"] = json!(info.managers);
+        shown["Cluster"] = json!({"ID": info.cluster_id});
+    }
+    shown
 }
 
 /// What the kernel says about this host.
@@ -145,7 +149,8 @@ fn host_facts() -> Value {
     json!({
         "SecurityOptions": security,
         "KernelVersion": rustix::system::uname().release().to_string_lossy(),
-        "OperatingSystem": operating_system(), "OSVersion": "", "OSType": "linux", "Architecture": std::env::consts::ARCH,
+        "OperatingSystem": os_release("PRETTY_NAME=", "Linux"), "OSVersion": os_release("VERSION_ID=", ""),
+        "OSType": "linux", "Architecture": std::env::consts::ARCH,
         "NCPU": std::thread::available_parallelism().map_or(1, std::num::NonZero::get),
         "MemTotal": u64::from(memory.mem_unit) * memory.totalram,
         "CgroupDriver": "cgroupfs", "CgroupVersion": if has_cgroup2 { "2" } else { "1" },
@@ -169,11 +174,11 @@ fn fixed_facts() -> Value {
     })
 }
 
-/// The name of the system, such as `Debian GNU/Linux 12 (bookworm)`.
-fn operating_system() -> String {
+/// A fact of the system, such as its name `Debian GNU/Linux 12 (bookworm)`.
+fn os_release(start: &str, default: &str) -> String {
     let text = std::fs::read_to_string("/etc/os-release").unwrap_or_default();
-    let name = text.lines().find_map(|line| line.strip_prefix("PRETTY_NAME="));
-    name.map_or_else(|| "Linux".into(), |name| name.trim_matches('"').into())
+    let value = text.lines().find_map(|line| line.strip_prefix(start));
+    value.unwrap_or(default).trim_matches('"').into()
 }
 
 /// `GET /plugins/{name}/json`. `docker inspect` looks for its object among the plugins too.

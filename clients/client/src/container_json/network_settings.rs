@@ -150,7 +150,17 @@ fn named<'a>(
 }
 
 fn shown<'a>(container: &'a Container, endpoint: &'a Endpoint, version: Version) -> EndpointJson<'a> {
+    // Swarm chooses the addresses of a task, and asks the engine for them.
+    let is_of_swarm = !container.task.is_empty() && container.compose_name.is_empty();
+    let addresses = [
+        ("IPv4Address", &*endpoint.address),
+        ("IPv6Address", &*endpoint.address6),
+    ];
+    let asked = addresses
+        .into_iter()
+        .filter(|(_, address)| is_of_swarm && !address.is_empty());
     EndpointJson {
+        asked: Some(asked.collect()),
         driver_opts: Some(&endpoint.driver_options).filter(|options| !options.is_empty()),
         gw_priority: endpoint.gw_priority,
         network_id: endpoint.network.clone(),
@@ -188,7 +198,8 @@ pub(super) fn inspected<'a>(
         let asked = asked.find(|a| a.name == *name || a.name == endpoint.network_id);
         let asked =
             (asked.into_iter()).flat_map(|a| [("IPv4Address", &*a.address), ("IPv6Address", &*a.address6)]);
-        let asked: BTreeMap<_, _> = asked.filter(|(_, address)| !address.is_empty()).collect();
+        let mut asked: BTreeMap<_, _> = asked.filter(|(_, address)| !address.is_empty()).collect();
+        asked.extend(endpoint.asked.take().unwrap_or_default());
         endpoint.asked = Some(asked).filter(|asked| !asked.is_empty());
         endpoint.aliases.take_if(|aliases| aliases.is_empty());
         // A link applies to all networks of the container. Docker shows those of `bridge` only in `HostConfig`.

@@ -201,10 +201,8 @@ pub(crate) async fn create(
     let mut reply = daemon.create(daemon.service_message(&wanted).await).await?;
     reply.warnings.extend(renewal.warning);
     reply.warnings.extend(wanted.task.log.warning());
-    let mut shown = json!({"ID": reply.id});
-    if !reply.warnings.is_empty() {
-        shown["Warnings"] = reply.warnings.into();
-    }
+    let warnings = Some(reply.warnings).filter(|all| !all.is_empty());
+    let shown = json!({"ID": reply.id, "Warnings": warnings});
     Ok((StatusCode::CREATED, Json(shown)))
 }
 

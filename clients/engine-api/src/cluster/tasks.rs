@@ -64,6 +64,14 @@ pub(crate) async fn list(
         unsent_parts(&daemon, only.as_deref())
     );
     let (networks, objects) = (networks?, objects?);
+    // As in Docker, a wrong name is an error. The tasks of a removed service are listed while they stop.
+    if objects.is_empty()
+        && let Some(service) = &only
+        && let Err(error) = daemon.get_wire(Kind::Service, service).await
+        && error.status == axum::http::StatusCode::NOT_FOUND
+    {
+        return Err(error);
+    }
     let mut tasks = Vec::new();
     for object in objects {
         if let Object::Task(task) = object.try_into()? {

@@ -50,7 +50,11 @@ const SETTINGS: [(&str, &[u64], &str); 11] = [
 
 /// The object `Raft` of an inspection.
 pub(crate) fn raft() -> Value {
-    json!({"SnapshotInterval": Cluster::SNAPSHOT_EVERY, "KeepOldSnapshots": 0, "LogEntriesForSlowFollowers": Cluster::KEPT_ENTRIES})
+    json!({
+        "SnapshotInterval": Cluster::SNAPSHOT_EVERY, "KeepOldSnapshots": 0, "LogEntriesForSlowFollowers": Cluster::KEPT_ENTRIES,
+        // Docker's defaults, which a client may send and then expects to read.
+        "ElectionTick": 10, "HeartbeatTick": 1,
+    })
 }
 
 /// Refuses the spec of a swarm if it changes one of these settings. The message has no value, because one of them is a key.
