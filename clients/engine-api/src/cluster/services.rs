@@ -6,7 +6,7 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
 use axum::{Extension, Json};
 use model::object::{Config, Network, Object, Secret};
-use model::spec::ContainerSpec;
+use model::spec::{ContainerSpec, ImageRef};
 use proto::control::{RollbackServiceRequest, Spec, UpdateRequest};
 use proto::types::{self, Kind};
 use serde_json::{Value, json};
@@ -55,17 +55,33 @@ pub(crate) async fn list(
     Ok(json_text(all))
 }
 
+/// Whether a client gets the image of a service without the digest. Docker adds none to the name of a local build, and Terraform compares
+/// that name. The docker command needs the digest: a bare name in its update asks for the newest image.
+fn hides_digest(service: &types::Service, headers: &HeaderMap) -> bool {
+    let names_build = |spec: &types::ServiceSpec| spec.renews_image && spec.unsent != 0;
+    service.spec.as_ref().is_some_and(names_build) && !super::swarm::is_docker_command(headers)
+}
+
 /// `GET /services/{id}`.
 pub(crate) async fn inspect(
     Extension(daemon): Extension<Daemon>,
     Extension(texts): Extension<ServiceTexts>,
     Path(id): Path,
     params: Params,
+    headers: HeaderMap,
 ) -> Result<Response, ApiError> {
     match daemon.get_wire(Kind::Service, &id).await?.object {
         Some(types::object::Object::Service(service)) if params.is_set("insertDefaults") => {
             let networks = daemon.networks(&[]).await?;
             let shown = client::docker_answer::service(&service.try_into()?, &networks, true);
+            Ok(json_text(shown.to_string()))
+        }
+        Some(types::object::Object::Service(service)) if hides_digest(&service, &headers) => {
+            let service = model::object::Service::try_from(service)?;
+            let networks = daemon.networks(&[]).await?;
+            let mut shown = client::docker_answer::service(&service, &networks, false);
+            shown["Spec"]["TaskTemplate"]["ContainerSpec"]["Image"] =
+                ImageRef::shown(&service.spec.task.container.image).into();
             Ok(json_text(shown.to_string()))
         }
         Some(types::object::Object::Service(service)) => {
@@ -267,6 +283,27 @@ pub(crate) async fn remove(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_library_reads_a_local_build_without_its_digest() {
+        for (renews_image, unsent, agent, is_hidden) in [
+            (true, 1, "Go-http-client/1.1", true),
+            (true, 1, "Docker-Client/28.3.1", false),
+            (false, 1, "Go-http-client/1.1", false),
+            (true, 0, "Go-http-client/1.1", false),
+        ] {
+            let mut service = types::Service::default();
+            let spec = service.spec.get_or_insert_default();
+            (spec.renews_image, spec.unsent) = (renews_image, unsent);
+            let mut headers = HeaderMap::new();
+            headers.insert("user-agent", axum::http::HeaderValue::from_static(agent));
+            assert_eq!(
+                hides_digest(&service, &headers),
+                is_hidden,
+                "{renews_image} {unsent} {agent}"
+            );
+        }
+    }
 
     #[test]
     fn an_update_keeps_the_settings_that_its_client_does_not_know() {
