@@ -6,8 +6,9 @@ use std::process::ExitCode;
 use std::time::Duration;
 use std::{fs, io};
 
-use beside::compose::Compose;
+use beside::compose::{Compose, Servers};
 use beside::helm::Kubernetes;
+use beside::swarm::Swarm;
 use beside::traefik::{TraefikComparison, Website, serve_task};
 use beside::ways::{self, WaysComparison};
 use beside::{Campaign, Candidate, Detour, Judge};
@@ -22,9 +23,15 @@ const SEEDS_MAX: u64 = 100_000;
 enum CommandLine {
     #[command(flatten)]
     Compose(Command<ComposeFlag>),
+    /// Do the same with servers of several projects, and send packets
+    #[command(subcommand)]
+    Servers(Command<ServersFlag>),
     /// Do the same with charts and manifests, and with Kubernetes as the judge
     #[command(subcommand)]
     Helm(Command<KubernetesFlag>),
+    /// Do the same with requests to Docker's API, and with dockerd in Swarm mode as the judge
+    #[command(subcommand)]
+    Swarm(Command<SwarmFlag>),
     /// Compare Traefik with the routes that its labels become
     #[command(subcommand)]
     Traefik(TraefikCommand),
@@ -130,6 +137,35 @@ impl JudgeFlag for ComposeFlag {
 
     fn judge(self) -> io::Result<Self::Judge> {
         self.judge.as_deref().map(program).transpose().map(Compose::new)
+    }
+}
+
+#[derive(Args)]
+struct ServersFlag {
+    #[command(flatten)]
+    compose: ComposeFlag,
+}
+
+impl JudgeFlag for ServersFlag {
+    type Judge = Servers;
+
+    fn judge(self) -> io::Result<Self::Judge> {
+        self.compose.judge().map(Servers)
+    }
+}
+
+#[derive(Args)]
+struct SwarmFlag {
+    /// Ask the dockerd in this folder about lives without a record; it needs version 28.3 or later
+    #[arg(long = "dockerd", env = "BESIDE_DOCKERD", value_name = "FOLDER")]
+    judge: Option<PathBuf>,
+}
+
+impl JudgeFlag for SwarmFlag {
+    type Judge = Swarm;
+
+    fn judge(self) -> io::Result<Self::Judge> {
+        self.judge.as_deref().map(program).transpose().map(Swarm)
     }
 }
 
@@ -344,6 +380,8 @@ fn execute_ways(command: WaysCommand) -> io::Result<bool> {
 fn main() -> ExitCode {
     let passed = match CommandLine::parse() {
         CommandLine::Compose(command) => execute(command),
+        CommandLine::Servers(command) => execute(command),
+        CommandLine::Swarm(command) => execute(command),
         CommandLine::Helm(command) => execute(command),
         CommandLine::Traefik(command) => execute_beside_traefik(command),
         CommandLine::Ways(command) => execute_ways(command),

@@ -1,7 +1,7 @@
 //! A registry on the loopback address of each host, with images of busybox and `app.sh`.
 //!
 //! Each repository has the tags 1 and 2. An image names itself in the variable `IMAGE`, and those of `db` have a volume.
-//! A life may add its chart.
+//! The image `web:1` also answers requests. A life may add its chart.
 
 use std::collections::BTreeMap;
 use std::io::{self, BufRead, BufReader, Read, Write};
@@ -59,7 +59,7 @@ impl Registry {
 
     /// Gives each tag its first image.
     pub(crate) fn reset(&self) {
-        for name in ["app:1", "app:2", "db:1", "db:2", "fork:1", "fork:2"] {
+        for name in ["app:1", "app:2", "db:1", "db:2", "fork:1", "fork:2", "web:1"] {
             self.push(name, 0);
         }
     }
@@ -72,7 +72,7 @@ impl Registry {
             "rootfs": {"type": "layers", "diff_ids": [layer]},
             "history": [{"created_by": "beside"}],
             "config": {
-                "Entrypoint": ["/bin/app"],
+                "Entrypoint": [if name.starts_with("web:") { "/bin/web" } else { "/bin/app" }],
                 "Env": ["PATH=/bin", format!("IMAGE={name}.{build}")],
                 "StopSignal": "SIGTERM",
                 "Volumes": if name.starts_with("db:") { json!({"/data/image": {}}) } else { json!({}) },
@@ -151,9 +151,10 @@ fn layer() -> io::Result<Vec<u8>> {
     for folder in ["bin", "data", "etc", "in", "own"] {
         archive.append_data(&mut header(EntryType::Directory, 0), folder, io::empty())?;
     }
-    let files: [(&str, &[u8]); 3] = [
+    let files: [(&str, &[u8]); 4] = [
         ("bin/busybox", &busybox),
         ("bin/app", include_bytes!("app.sh")),
+        ("bin/web", include_bytes!("web.sh")),
         (
             "etc/passwd",
             b"root:x:0:0::/root:/bin/sh\napp:x:1000:1000::/home/app:/bin/sh\n",

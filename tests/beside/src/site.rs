@@ -70,34 +70,39 @@ impl Site {
 
     pub(crate) fn into_cluster(self, rswarm: &Path) -> io::Result<Self> {
         for host in self.hosts.all() {
-            Self::boot(host)?;
+            self.grow(rswarm, host.number, "manager")?;
         }
-        let first = self.hosts.host(1);
+        Ok(self)
+    }
+
+    /// Starts the host with the next number. The first makes the cluster, and the others join it in this role.
+    pub(crate) fn grow(&self, rswarm: &Path, number: u8, role: &str) -> io::Result<()> {
+        let (first, host) = (self.hosts.host(1), self.hosts.host(number));
         let run = |host, line: &str| succeeded(line, self.run(host, rswarm, line)?);
-        run(first, &format!("swarm init --advertise-addr {}", first.address()))?;
-        for host in &self.hosts.all()[1..] {
-            let token = run(first, "swarm join-token -q manager")?;
+        Self::boot(host)?;
+        if number == 1 {
+            run(first, &format!("swarm init --advertise-addr {}", first.address()))?;
+        } else {
+            let token = run(first, &format!("swarm join-token -q {role}"))?;
             run(
                 host,
                 &format!("swarm join --token {} {}", token.trim(), first.peer()),
             )?;
         }
         // `swarm join` may end before its node answers as a manager.
-        let began = Instant::now();
-        for host in self.hosts.all() {
-            let is_ready = |states: String| states.matches("Ready").count() == self.hosts.all().len();
-            while !run(host, "node ls --format {{.Status}}").is_ok_and(is_ready) {
-                if began.elapsed() > COMMAND_LIMIT {
-                    return Err(io::Error::other(format!(
-                        "{} does not become a manager: {}",
-                        host.name,
-                        host.log()
-                    )));
-                }
-                thread::sleep(POLL_INTERVAL);
+        let (began, asked) = (Instant::now(), if role == "manager" { host } else { first });
+        let is_ready = |states: String| states.matches("Ready").count() == usize::from(number);
+        while !run(asked, "node ls --format {{.Status}}").is_ok_and(is_ready) {
+            if began.elapsed() > COMMAND_LIMIT {
+                return Err(io::Error::other(format!(
+                    "{} does not become a {role}: {}",
+                    host.name,
+                    host.log()
+                )));
             }
+            thread::sleep(POLL_INTERVAL);
         }
-        Ok(self)
+        Ok(())
     }
 
     /// The place where the test finds a host's copy of the project.
@@ -153,21 +158,11 @@ impl Site {
 
     /// Asks the API of a judge at a socket in the folder of the first host.
     pub(crate) fn call(&self, socket: &str, method: &str, path: &str) -> io::Result<Value> {
-        let mut stream = UnixStream::connect(self.hosts.host(1).dir().join(socket))?;
-        stream.set_read_timeout(Some(COMMAND_LIMIT))?;
-        stream.write_all(
-            format!("{method} {path} HTTP/1.0\r\nHost: localhost\r\nContent-Length: 0\r\n\r\n").as_bytes(),
-        )?;
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer)?;
-        match answer
-            .split_once("\r\n\r\n")
-            .filter(|(head, _)| head.starts_with("HTTP/1.0 2"))
-        {
-            Some((_, "")) => Ok(Value::Null),
-            Some((_, body)) => Ok(serde_json::from_str(body)?),
-            None => Err(io::Error::other(format!(
-                "ask {socket} to {method} {path}: {answer}"
+        match exchange(&self.hosts.host(1).dir().join(socket), method, path, "")? {
+            (200..300, body) if body.is_empty() => Ok(Value::Null),
+            (200..300, body) => Ok(serde_json::from_str(&body)?),
+            (status, body) => Err(io::Error::other(format!(
+                "ask {socket} to {method} {path}: {status} {body}"
             ))),
         }
     }
@@ -178,6 +173,20 @@ impl Site {
         processes.dedup();
         processes
     }
+}
+
+/// Sends a request with JSON to a socket, and returns the status and the body of the answer.
+pub(crate) fn exchange(socket: &Path, method: &str, path: &str, body: &str) -> io::Result<(u16, String)> {
+    let mut stream = UnixStream::connect(socket)?;
+    stream.set_read_timeout(Some(COMMAND_LIMIT))?;
+    let head = format!("{method} {path} HTTP/1.0\r\nHost: localhost\r\nContent-Type: application/json");
+    stream.write_all(format!("{head}\r\nContent-Length: {}\r\n\r\n{body}", body.len()).as_bytes())?;
+    let mut answer = String::new();
+    stream.read_to_string(&mut answer)?;
+    answer
+        .split_once("\r\n\r\n")
+        .and_then(|(head, body)| Some((head.split(' ').nth(1)?.parse().ok()?, body.to_owned())))
+        .ok_or_else(|| io::Error::other(format!("{method} {path} gets no answer in HTTP: {answer}")))
 }
 
 /// Returns the output of a command that the test itself needs.

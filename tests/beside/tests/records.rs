@@ -7,8 +7,9 @@ use std::process::ExitCode;
 use std::time::Duration;
 use std::{fs, io, thread};
 
-use beside::compose::Compose;
+use beside::compose::{Compose, Servers};
 use beside::helm::Kubernetes;
+use beside::swarm::Swarm;
 use beside::traefik::{TraefikComparison, Website};
 use beside::ways::{self, WaysComparison};
 use beside::{Candidate, Judge, Record, Verdict};
@@ -168,6 +169,18 @@ fn main() -> ExitCode {
             3,
             "three-hosts",
             all_agree::<Compose>,
+        ),
+        trial(
+            "lives of servers agree with Compose",
+            1,
+            "servers",
+            all_agree::<Servers>,
+        ),
+        trial(
+            "answers of the API agree with Swarm mode",
+            1,
+            "swarm",
+            all_agree::<Swarm>,
         ),
         // Without a recent docker, `tests/run` skips this test by its name.
         trial(

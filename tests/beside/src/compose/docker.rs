@@ -1,7 +1,6 @@
 //! A host with the real dockerd, which answers one life after the other.
 
 use std::path::{Path, PathBuf};
-use std::process::{Child, Stdio};
 use std::time::Instant;
 use std::{fs, io, thread};
 
@@ -10,15 +9,14 @@ use serde_json::{Value, json};
 use super::draw_project::plain_service;
 use super::life::{Life, MAIN_FILE, Record, Step};
 use super::player::Player;
+use super::traffic::Traffic;
+use crate::dockerd::Dockerd;
 use crate::observation::{FATE, NEW, Observation};
 use crate::record::{Answer, failure};
 use crate::site::{COMMAND_LIMIT, POLL_INTERVAL, Site, succeeded};
 
-/// With a `/run` of its own, dockerd finds no containerd of the machine, and leaves no files there.
-const START: &str = r#"mount -t tmpfs none /run && exec dockerd --config-file "$0""#;
-
 pub(super) struct Docker {
-    daemon: Child,
+    _daemon: Dockerd,
     compose: PathBuf,
     versions: String,
     site: Site,
@@ -32,67 +30,33 @@ impl Docker {
             "docker-compose version",
             site.run(host, compose, "version --short")?,
         )?;
-        let (config, log) = (host.dir().join("daemon.json"), host.dir().join("daemon.log"));
-        let settings = json!({
-            "hosts": [format!("unix://{}/docker.sock", host.dir().display())],
-            "data-root": host.data(),
-            // The crate `hosts` finds and removes the containers of a host in this cgroup.
-            "cgroup-parent": format!("/rswarm/{}", host.dataplane),
-            "exec-opts": ["native.cgroupdriver=cgroupfs"],
-            "default-cgroupns-mode": "private",
-            "storage-driver": "overlay2",
-            "iptables": false,
-            "log-level": "warn",
-        });
-        fs::write(&config, settings.to_string())?;
-        let mut command = site.command(host, "env");
-        command
-            .args(["--chdir", "/", "unshare", "--mount", "sh", "-c", START])
-            .arg(config);
-        command
-            .stdin(Stdio::null())
-            .stdout(Stdio::null())
-            .stderr(fs::File::create(log)?);
-        let daemon = host.inside(|| command.spawn()).map_err(io::Error::other)??;
-        let mut docker = Self {
-            daemon,
+        let daemon = Dockerd::start(&site, 1)?;
+        let docker = Self {
+            versions: format!("Compose {}, dockerd {}", version.trim(), daemon.version),
+            _daemon: daemon,
             compose: compose.to_owned(),
-            versions: String::new(),
             site,
         };
-        let began = Instant::now();
-        while docker.call("GET", "/version").is_err() {
-            if docker.daemon.try_wait()?.is_some() || began.elapsed() > COMMAND_LIMIT {
-                return Err(io::Error::other(format!(
-                    "start dockerd: {}",
-                    docker.site.hosts.host(1).log()
-                )));
-            }
-            thread::sleep(POLL_INTERVAL);
-        }
-        let engine = docker.call("GET", "/version")?;
-        docker.versions = format!(
-            "Compose {}, dockerd {}",
-            version.trim(),
-            engine["Version"].as_str().unwrap_or_default()
-        );
         docker.prove()?;
         Ok(docker)
     }
 
     /// Two broken systems would agree, so the judge must show that it runs a container.
     fn prove(&self) -> io::Result<()> {
-        let record = self.ask(&Life {
-            files: [(
-                MAIN_FILE.to_owned(),
-                json!({"services": {"web": plain_service("web")}}),
-            )]
-            .into(),
-            steps: vec![Step::Command {
-                compose: "up -d".to_owned(),
-                manager: 0,
-            }],
-        })?;
+        let record = self.ask(
+            &Life {
+                files: [(
+                    MAIN_FILE.to_owned(),
+                    json!({"services": {"web": plain_service("web")}}),
+                )]
+                .into(),
+                steps: vec![Step::Command {
+                    compose: "up -d".to_owned(),
+                    manager: 0,
+                }],
+            },
+            None,
+        )?;
         if record.answers[0].seen.values("web", FATE) == [NEW] {
             return Ok(());
         }
@@ -105,8 +69,8 @@ impl Docker {
         self.site.call("docker.sock", method, path)
     }
 
-    pub(super) fn ask(&self, life: &Life) -> io::Result<Record> {
-        let mut player = Player::new(&self.site, (&self.compose, ""), &life.files)?;
+    pub(super) fn ask(&self, life: &Life, traffic: Option<Traffic>) -> io::Result<Record> {
+        let mut player = Player::new(&self.site, (&self.compose, ""), &life.files, traffic)?;
         let mut answers = Vec::new();
         for step in &life.steps {
             let failure = failure(step, player.take(step)?)?;
@@ -155,14 +119,6 @@ impl Docker {
         self.call("POST", r#"/images/prune?filters={"dangling":["false"]}"#)?;
         self.site.registry.reset();
         fs::remove_dir_all(Site::project_on(self.site.hosts.host(1)))
-    }
-}
-
-impl Drop for Docker {
-    fn drop(&mut self) {
-        // The site then removes containerd and the containers.
-        let _ = self.daemon.kill();
-        let _ = self.daemon.wait();
     }
 }
 

@@ -12,6 +12,7 @@ use super::draw_steps::draw;
 use super::life::{Life, Record};
 use super::replay::replay;
 use super::shrink::shrink;
+use super::traffic::Traffic;
 use crate::campaign::Judge;
 use crate::verdict::{Candidate, Verdict};
 
@@ -29,6 +30,18 @@ impl Compose {
             idle: Mutex::default(),
         }
     }
+
+    pub(super) fn ask_with(&self, life: &Life, traffic: Option<Traffic>) -> io::Result<Record> {
+        let program = self.program.as_ref().ok_or_else(|| {
+            io::Error::other("this needs an answer of Compose that is not recorded: give --compose")
+        })?;
+        let idle = self.idle.lock().pop();
+        let docker = idle.map_or_else(|| Docker::start(program), Ok)?;
+        // After an error the state of this dockerd is unknown, so the next life gets a new one.
+        let record = docker.ask(life, traffic)?;
+        self.idle.lock().push(docker);
+        Ok(record)
+    }
 }
 
 impl Judge for Compose {
@@ -44,15 +57,7 @@ impl Judge for Compose {
     }
 
     fn ask(&self, life: &Life) -> io::Result<Record> {
-        let program = self.program.as_ref().ok_or_else(|| {
-            io::Error::other("this needs an answer of Compose that is not recorded: give --compose")
-        })?;
-        let idle = self.idle.lock().pop();
-        let docker = idle.map_or_else(|| Docker::start(program), Ok)?;
-        // After an error the state of this dockerd is unknown, so the next life gets a new one.
-        let record = docker.ask(life)?;
-        self.idle.lock().push(docker);
-        Ok(record)
+        self.ask_with(life, None)
     }
 
     fn replay(candidate: &Candidate, record: &Record) -> io::Result<Verdict> {

@@ -62,6 +62,12 @@ pub(super) enum Step {
     Crash { crash: String, code: u8 },
     /// Moves a tag of the registry to a new image.
     Push { push: String },
+    /// The words after `docker`. rswarm gets them as its own command, or from `docker` at its socket.
+    Docker { docker: String, socket: bool },
+    /// Lets a second host join in this role. Compose has no such step.
+    Join { join: String },
+    /// Copies a folder with its data.
+    Copy { copy: String, to: String },
 }
 
 /// The parts of a command, without the values of its flags.
@@ -81,6 +87,9 @@ impl Step {
             Self::Edit { .. } | Self::Rename { .. } => "edit",
             Self::Crash { .. } => "crash",
             Self::Push { .. } => "new-image",
+            Self::Docker { docker, .. } => docker,
+            Self::Join { .. } => "join",
+            Self::Copy { .. } => "copy",
         }
         .split_whitespace();
         let mut line = CommandLine::default();
@@ -102,7 +111,19 @@ impl Step {
         match self {
             Self::Edit { edit, at, to } => set(files, edit, at, to.clone()),
             Self::Rename { rename, to } => replace_service(files, rename, Some(to)),
-            Self::Command { .. } | Self::Crash { .. } | Self::Push { .. } => {}
+            Self::Copy { copy, to } => {
+                for (name, content) in files.clone() {
+                    files.extend(
+                        name.strip_prefix(&format!("{copy}/"))
+                            .map(|rest| (format!("{to}/{rest}"), content)),
+                    );
+                }
+            }
+            Self::Command { .. }
+            | Self::Crash { .. }
+            | Self::Push { .. }
+            | Self::Docker { .. }
+            | Self::Join { .. } => {}
         }
     }
 }
@@ -160,6 +181,10 @@ pub(super) fn first_key(name: &str) -> &str {
 }
 
 impl Life {
+    pub(super) fn has_join(&self) -> bool {
+        self.steps.iter().any(|step| matches!(step, Step::Join { .. }))
+    }
+
     /// The files after so many steps.
     pub(super) fn files_after(&self, steps: usize) -> Files {
         let mut files = self.files.clone();

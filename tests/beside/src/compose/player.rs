@@ -9,9 +9,10 @@ use hosts::CommandOutput;
 use rustix::process::Signal;
 
 use super::life::{Files, Step};
+use super::traffic::Traffic;
 use crate::observation::{DISK, Observation};
 use crate::process::{entries, marks};
-use crate::site::{COMMAND_LIMIT, POLL_INTERVAL, Site};
+use crate::site::{COMMAND_LIMIT, POLL_INTERVAL, Site, succeeded};
 use crate::watch::Watch;
 
 /// The aspect of [`DISK`] with the marks of all anonymous volumes, whose names differ between the systems.
@@ -22,15 +23,23 @@ pub(super) struct Player<'a> {
     /// The program, and its words before each command.
     tool: (&'a Path, &'a str),
     files: Files,
+    /// Only a server has this. Its files are on its first host alone.
+    traffic: Option<Traffic>,
     pub(super) watch: Watch<'a>,
 }
 
 impl<'a> Player<'a> {
-    pub(super) fn new(site: &'a Site, tool: (&'a Path, &'a str), files: &Files) -> io::Result<Self> {
+    pub(super) fn new(
+        site: &'a Site,
+        tool: (&'a Path, &'a str),
+        files: &Files,
+        traffic: Option<Traffic>,
+    ) -> io::Result<Self> {
         let mut player = Self {
             site,
             tool,
             files: Files::new(),
+            traffic,
             watch: Watch::new(site, None),
         };
         player.write(files.clone())?;
@@ -39,7 +48,8 @@ impl<'a> Player<'a> {
 
     /// Changes files in place, so that a bind mount of a single file shows the edit.
     fn write(&mut self, files: Files) -> io::Result<()> {
-        for folder in self.site.hosts.all().iter().map(Site::project_on) {
+        let copies = if self.traffic.is_some() { 1 } else { usize::MAX };
+        for folder in self.site.hosts.all().iter().take(copies).map(Site::project_on) {
             for name in self.files.keys().filter(|name| !files.contains_key(*name)) {
                 fs::remove_file(folder.join(name))?;
             }
@@ -62,12 +72,29 @@ impl<'a> Player<'a> {
 
     /// Takes a step, and returns the output if it is a command.
     pub(super) fn take(&mut self, step: &Step) -> io::Result<Option<CommandOutput>> {
+        let (site, (program, prefix)) = (self.site, self.tool);
+        let (first, is_rswarm) = (site.hosts.host(1), !prefix.is_empty());
         match step {
             Step::Command { compose, manager } => return self.command(compose, *manager).map(Some),
             Step::Edit { .. } | Step::Rename { .. } => {
                 let mut files = self.files.clone();
                 step.change(&mut files);
                 self.write(files)?;
+            }
+            Step::Docker { docker, socket } => {
+                let program = if is_rswarm && !socket {
+                    program
+                } else {
+                    Path::new("docker")
+                };
+                return site.run(first, program, docker).map(Some);
+            }
+            Step::Join { join } if is_rswarm => site.grow(program, 2, join)?,
+            Step::Join { .. } => {}
+            Step::Copy { copy, to } => {
+                fs::create_dir_all(Site::project_on(first).join(to))?;
+                succeeded("cp", site.run(first, "cp", &format!("-aT {copy} {to}"))?)?;
+                step.change(&mut self.files);
             }
             Step::Crash { crash, code } => self.crash(crash, *code)?,
             Step::Push { push } => self.site.registry.push(push, self.watch.step + 1),
@@ -109,6 +136,10 @@ impl<'a> Player<'a> {
 
     pub(super) fn observe(&mut self) -> Observation {
         let mut observation = self.watch.observe();
+        if let Some(traffic) = &mut self.traffic {
+            traffic.observe(self.site, self.watch.step, &mut observation);
+            return observation;
+        }
         for host in self.site.hosts.all() {
             let volumes = entries(&host.data().join("volumes"))
                 .map(|(name, path)| (format!("volume {name}"), path.join("_data")));

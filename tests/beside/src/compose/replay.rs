@@ -34,7 +34,7 @@ struct Replay<'a> {
 pub(super) fn replay(candidate: &Candidate, record: &Record) -> io::Result<Verdict> {
     let record = &record_for(candidate.detour, record.clone());
     let site = Site::cluster(&candidate.rswarm, candidate.hosts)?;
-    let player = Player::new(&site, (&candidate.rswarm, "compose"), &record.life.files)?;
+    let player = Player::new(&site, (&candidate.rswarm, "compose"), &record.life.files, None)?;
     let mut replay = Replay {
         candidate,
         record,
@@ -83,7 +83,7 @@ fn defect_of_judge(answer: &Answer) -> Option<&'static str> {
     }
 }
 
-fn add_flag(command: &mut String, verb: &str, flag: &str) {
+pub(super) fn add_flag(command: &mut String, verb: &str, flag: &str) {
     let mut words: Vec<&str> = command.split(' ').collect();
     words.insert(words.iter().take_while(|word| **word != verb).count() + 1, flag);
     *command = words.join(" ");

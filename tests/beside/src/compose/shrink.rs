@@ -28,10 +28,10 @@ pub(super) fn shrink(life: Life, tries: usize, still_differs: impl FnMut(&Life) 
 
 /// A file without services is no ordinary project, and may differ for that reason.
 fn has_services(life: &Life) -> bool {
-    [MAIN_FILE, SEPARATE_FILE]
+    life.files
         .iter()
-        .filter_map(|name| life.files.get(*name))
-        .all(|file| services(file).next().is_some())
+        .filter(|(name, _)| name.ends_with(MAIN_FILE) || *name == SEPARATE_FILE)
+        .all(|(_, file)| services(file).next().is_some())
 }
 
 fn steps(life: &Life) -> Vec<Vec<Part>> {
@@ -62,7 +62,7 @@ fn keys(life: &Life) -> Vec<Vec<Part>> {
             for key in service.as_object().into_iter().flat_map(|keys| keys.keys()) {
                 let part = Part::Key(file.clone(), format!("services.{name}.{key}"));
                 match key.as_str() {
-                    "image" | "build" | "command" => {}
+                    "image" | "build" | "command" | "dns" => {}
                     "volumes" | "depends_on" | "profiles" | "restart" => shaping.push(part),
                     _ => others.push(part),
                 }

@@ -1,0 +1,4 @@
+reload-and-successor-2a634e4d:
+- copied-files
+second-host-22684f01: []
+shared-network-7e7147fe: []
