@@ -206,6 +206,13 @@ impl<J: Judge> Campaign<J> {
             };
             println!("{transcript}{name}: {difference}");
             note(format!("differs by {}", difference.kind));
+            for further in &verdict.further {
+                let line = format!("differs by {}", further.kind);
+                if !summary.lock().contains_key(&line) {
+                    println!("{name}: {further}");
+                }
+                note(line);
+            }
             if tries > 0 {
                 let small = self.shrink(candidate, &record.life, difference, tries);
                 let path = self.records.join(format!("{name}-shrunk.yaml"));
@@ -216,8 +223,11 @@ impl<J: Judge> Campaign<J> {
         });
         let steps: usize = self.lives.iter().map(|(_, life)| life.steps().len()).sum();
         println!("{} of {steps} steps have agreed", agreed_steps.into_inner());
-        for (line, names) in summary.into_inner() {
-            println!("{:4} {line}: {}", names.len(), names.join(" "));
+        for (line, mut names) in summary.into_inner() {
+            let count = names.len();
+            names.sort();
+            names.dedup();
+            println!("{count:4} {line}: {}", names.join(" "));
         }
         if !candidate.ignored.is_empty() {
             println!("ignored: {}", candidate.ignored.join(" "));

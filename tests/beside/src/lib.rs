@@ -5,6 +5,7 @@
 
 // Hosts with a registry, and the view into their containers.
 mod dice;
+mod dockerd;
 mod entrances;
 mod observation;
 mod process;
@@ -21,6 +22,7 @@ mod verdict;
 // The judges.
 pub mod compose;
 pub mod helm;
+pub mod swarm;
 pub mod traefik;
 pub mod ways;
 

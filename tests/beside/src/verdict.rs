@@ -39,6 +39,8 @@ pub struct Candidate {
 pub struct Verdict {
     /// The first difference that is not on the list.
     pub difference: Option<Difference>,
+    /// The later differences, if the life goes on after the first.
+    pub further: Vec<Difference>,
     /// The rows of the list that the life has needed.
     pub excused: BTreeSet<&'static str>,
     /// Whether the life has ended at a row of the list, after which no command gives the state of the judge.
@@ -70,6 +72,12 @@ impl Verdict {
         self.detours += 1;
         watch.during(|| entrances.deliver(delivery)).map(Some)
     }
+}
+
+/// The names in the first column of a page of differences.
+pub(crate) fn listed_rows(page: &str) -> impl Iterator<Item = &str> {
+    page.lines()
+        .filter_map(|line| line.strip_prefix("| `")?.split('`').next())
 }
 
 /// The end of a step, after the refusals that the list allows.

@@ -1,0 +1,6 @@
+tools-c3c46a80:
+- engine-parts
+- fixed-settings
+- networks
+- own-fields
+- versions
