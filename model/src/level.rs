@@ -191,7 +191,7 @@ impl Level {
     pub const WIDER_HANDOVERS: Self = Self(8);
     /// A stopped service holds no port. An older leader would start it beside the service that has taken one.
     pub const FREED_PORTS: Self = Self(8);
-    /// The container of a project keeps its files when an update changes only its networks. An older leader would drop them.
+    /// The container of a project keeps running when an update changes only its networks. An older agent would not connect it.
     pub const RECONNECTS: Self = Self(8);
     /// Lowest level at which a Compose project has a home. An older manager would lose it.
     pub const PROJECT_HOMES: Self = Self(8);

@@ -100,6 +100,24 @@ fn addresses(
     Ok(given)
 }
 
+/// The addresses of a running task in these networks: it keeps those that it has there. Absent: a network is full or gone.
+pub(crate) fn addresses_after_move(
+    state: &State,
+    task: &Task,
+    networks: &[model::spec::NetworkAttachment],
+) -> Option<Vec<(NetworkId, IpAddr)>> {
+    let (awaited, mut all) = (awaited_vips(state), Vec::new());
+    for id in networks.iter().map(|n| n.network) {
+        let mut own = task.addresses.clone();
+        own.retain(|(network, _)| *network == id);
+        if own.is_empty() {
+            own = addresses(state, &[id], task, &awaited).ok()?;
+        }
+        all.extend(own);
+    }
+    Some(all)
+}
+
 /// The virtual addresses to which removed services may return, by network.
 type AwaitedVips = BTreeMap<NetworkId, BTreeSet<IpAddr>>;
 

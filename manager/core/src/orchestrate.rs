@@ -10,6 +10,7 @@ mod kept_files;
 mod leave;
 mod lost;
 mod moves;
+mod new_networks;
 mod new_placement;
 mod next_spec;
 mod node;
@@ -87,6 +88,7 @@ fn drive(scratch: &mut Scratch, id: ServiceId, now: Timestamp, ids: &mut dyn IdS
         None => {}
     }
     start_rules::hand_down(scratch, &service);
+    new_networks::hand_down(scratch, &service);
     new_placement::hand_down(scratch, &service);
     // These have no tasks for routes, but may define logins.
     if (service.is_stopped || service.spec.mode.is_job())

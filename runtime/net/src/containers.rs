@@ -279,14 +279,10 @@ impl Containers {
         result
     }
 
-    /// Gives an attached container routes to the new subnets of its networks.
+    /// Gives an attached container its new addresses, and routes to the new subnets of its networks.
     pub(crate) fn reroute(&mut self, endpoint: &EndpointConfig) -> Result<(), NetError> {
         let path = self.folder.join(&endpoint.id);
-        let namespace = File::open(path).map_err(failed_to("open the container's namespace"))?;
-        let addresses = self.usable_addresses(endpoint);
-        self.within(&namespace, || {
-            inside::set_up(&addresses, mac(&endpoint.id, 1), &[], None)
-        })
+        self.connect(endpoint, &path, false).map(drop)
     }
 
     /// Sets the MTU of both ends of an attached container's links.

@@ -156,7 +156,7 @@ impl Dataplane {
         self.containers.run(reclaim).await
     }
 
-    /// Gives an attached container routes to the new subnets of its networks.
+    /// Gives an attached container its new addresses, and routes to the new subnets of its networks.
     ///
     /// # Errors
     /// [`NetError`] with the step that failed.

@@ -153,7 +153,36 @@ fn docker_renews_copies(bed: &Bed, socket: &Path, folder: &Path) -> Outcome {
     fs::write(folder.join(".env"), "A=2")?;
     restart("204 No Content", "A=2")?;
 
+    docker_connects_in_place(bed, socket)?;
     node_renews_copies(bed, &folder.with_file_name("front"))
+}
+
+/// The container on the other node has gained or lost its address when the answer comes, and keeps running.
+fn docker_connects_in_place(bed: &Bed, socket: &Path) -> Outcome {
+    bed.ok(1, "network create --driver overlay --subnet 10.88.0.0/24 edge")?;
+    let (id, body) = (
+        bed.ok(2, "ps -q -f name=postgres")?,
+        r#"{"Container":"postgres"}"#,
+    );
+    let headers = format!("Content-Type: application/json\r\nContent-Length: {}", body.len());
+    for (verb, is_member) in [("connect", true), ("disconnect", false)] {
+        let (mut stream, mut answer) = (UnixStream::connect(socket)?, String::new());
+        stream.set_read_timeout(Some(PATIENCE))?;
+        write!(
+            stream,
+            "POST /networks/edge/{verb} HTTP/1.0\r\n{headers}\r\n\r\n{body}"
+        )?;
+        stream.read_to_string(&mut answer)?;
+        contains(&answer, "200 OK")?;
+        let addresses = bed.ok(1, "exec postgres busybox ip address")?;
+        equal(verb, addresses.contains("10.88.0."), is_member)?;
+        equal(
+            "the container",
+            bed.ok(2, "ps -q -f name=postgres")?.trim(),
+            id.trim(),
+        )?;
+    }
+    Ok(())
 }
 
 /// An exec sees an edit, and so does the program after a restart that no client has prepared.

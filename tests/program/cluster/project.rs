@@ -441,6 +441,7 @@ pub(crate) fn serves_scripts(bed: &Bed) -> Outcome {
 
     run("exec proxy busybox cp /cert /mark", 0)?;
     bed.ok(1, "network create --driver overlay edge")?;
+    let container = run("ps -q proxy", 0)?;
     for (line, changes) in [
         ("update --restart always", true),
         ("network connect edge", true),
@@ -450,6 +451,7 @@ pub(crate) fn serves_scripts(bed: &Bed) -> Outcome {
         let said = typed(bed, 1, &folder, &format!("{line} habits-proxy-1"), 0)?;
         equal(line, said.contains("until the next deploy"), changes)?;
     }
+    equal("the container", run("ps -q proxy", 0)?.trim(), container.trim())?;
     contains(&run("exec proxy cat /mark", 0)?, "renewed")?;
     bed.ok(1, "network connect edge habits-proxy-1")?;
     contains(&run("up -d proxy", 0)?, "leaves the network edge")?;

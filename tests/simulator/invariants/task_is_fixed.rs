@@ -1,4 +1,4 @@
-//! A task never changes its node, service, slot, labels or the settings of its containers (I14, I15). A user can edit only `restart` and
+//! A task never changes its node, service, slot, labels or the settings of its containers (I14, I15). A user can edit only `restart`, `networks` and
 //! `depends_on` of a running Compose service, or the placement of a Swarm service. Its tasks then get what the user has written.
 
 use model::object::Task;
@@ -34,6 +34,12 @@ fn is_edit_of_user(seen: &Seen<'_>, before: &Task, after: &Task) -> bool {
             edited.placement.spread.clone_from(&written.placement.spread);
             edited.placement.max_replicas_per_node = written.placement.max_replicas_per_node;
             return edited == *after.spec;
+        }
+        if edited.life() == Life::Compose && before.spec.networks != after.spec.networks {
+            edited.networks.clone_from(&written.networks);
+            if edited == *after.spec {
+                return true;
+            }
         }
         (edited.restart, edited.depends_on) = (written.restart.clone(), written.depends_on.clone());
         for (own, written) in edited.companions.iter_mut().zip(&written.companions) {

@@ -21,7 +21,7 @@ use model::assignment::AssignmentSet;
 use model::object::Task;
 use model::spec::Protocol;
 use model::{NodeId, TaskId};
-use net::{Applied, Dataplane, EndpointConfig, NetError, OpenPorts};
+use net::{Applied, Dataplane, EndpointAddress, EndpointConfig, NetError, OpenPorts};
 use parking_lot::Mutex;
 use proto::identity::Keychain;
 use runtime::NetworkNamespace;
@@ -100,6 +100,8 @@ struct Inputs {
     host_routes: BTreeSet<IpNet>,
     /// Tasks whose networks got new subnets, and that still need routes to these subnets.
     needs_routes: BTreeSet<TaskId>,
+    /// Tasks that have changed their networks → all addresses that their namespaces may still have.
+    former: BTreeMap<TaskId, Vec<EndpointAddress>>,
     /// Network paths to hosts that do not answer.
     avoided: AvoidedPaths,
     /// Increases with every change of the inputs.
@@ -247,9 +249,9 @@ impl TaskNetwork {
     /// that continue to receive connections.
     pub(crate) async fn assign(&self, set: AssignmentSet, serving: &[TaskId]) -> Result<(), NetError> {
         self.set_assignments(set, serving);
-        self.apply().await?;
+        // A task has its new address before a name leads there.
         self.add_routes().await;
-        Ok(())
+        self.apply().await
     }
 
     /// Like [`Self::assign`], but the kernel learns the assignments with the next change, such as the start of a container.
@@ -258,30 +260,53 @@ impl TaskNetwork {
             keep_removed(&inputs.set, &mut set);
             let grown = tasks_in_grown_networks(&inputs.set, &set, &inputs.attached);
             inputs.needs_routes.extend(grown);
+            inputs.former.retain(|id, _| set.tasks.contains_key(id));
+            for task in set.tasks.values().filter(|task| !task.addresses.is_empty()) {
+                if let Some(old) = inputs.set.tasks.get(&task.id)
+                    && old.addresses != task.addresses
+                {
+                    let had = endpoint(old, &inputs.set).addresses;
+                    inputs.former.entry(task.id).or_default().extend(had);
+                }
+            }
             inputs.set = set;
             inputs.serving.extend(serving);
             inputs.attached.extend(serving);
         });
     }
 
-    /// Adds routes to the new subnets of their networks for running tasks. The agent repeats a failed attempt later and
+    /// Gives running tasks the addresses and routes of their present networks. The agent repeats a failed attempt later and
     /// does not wait for it, because a container may have removed its own network interface.
     async fn add_routes(&self) {
-        let waiting: Vec<EndpointConfig> = {
+        let waiting: Vec<(EndpointConfig, Vec<EndpointAddress>)> = {
             let mut inputs = self.inputs.lock();
             let Inputs {
                 set,
                 attached,
                 needs_routes,
+                former,
                 ..
             } = &mut *inputs;
+            needs_routes.extend(former.keys().copied());
             needs_routes.retain(|id| attached.contains(id) && set.tasks.contains_key(id));
             let tasks = needs_routes.iter().filter_map(|id| set.tasks.get(id));
-            tasks.map(|task| endpoint(task, set)).collect()
+            tasks
+                .map(|task| {
+                    (
+                        endpoint(task, set),
+                        former.get(&task.id).cloned().unwrap_or_default(),
+                    )
+                })
+                .collect()
         };
-        for config in waiting {
+        for (config, addresses) in waiting {
             let id = config.id.clone();
-            if let Err(error) = self.plane.reroute(config.clone()).await {
+            let had = EndpointConfig {
+                addresses,
+                ..config.clone()
+            };
+            let released = self.plane.release(had, config.clone()).await;
+            if let Err(error) = self.plane.reroute(config.clone()).await.and(released) {
                 tracing::warn!(
                     task = id,
                     "cannot add the routes to the networks of a task: {}",
@@ -291,12 +316,16 @@ impl TaskNetwork {
             }
             let mut inputs = self.inputs.lock();
             let Inputs {
-                set, needs_routes, ..
+                set,
+                needs_routes,
+                former,
+                ..
             } = &mut *inputs;
             // The networks may have got further subnets in the meantime.
             let task = id.parse().ok().and_then(|id: TaskId| set.tasks.get(&id).cloned());
             if let Some(task) = task.filter(|t| endpoint(t, set) == config) {
                 needs_routes.remove(&task.id);
+                former.remove(&task.id);
             }
         }
     }
@@ -338,9 +367,10 @@ impl TaskNetwork {
             .await?;
         self.change(|inputs| {
             inputs.attached.insert(task.id);
-            // The networks may have got further subnets in the meantime.
-            if endpoint(task, &inputs.set) != config {
-                inputs.needs_routes.insert(task.id);
+            // The task may have got other networks in the meantime, or these further subnets.
+            let present = inputs.set.tasks.get(&task.id).filter(|t| !t.addresses.is_empty());
+            if present.is_some_and(|t| endpoint(t, &inputs.set) != config) {
+                inputs.former.entry(task.id).or_default().extend(config.addresses);
             }
         });
         self.apply().await?;

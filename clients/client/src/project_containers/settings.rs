@@ -1,12 +1,16 @@
 //! `update --restart`, `network connect` and `network disconnect` for the container of a project. Each updates its service.
 
+use std::collections::BTreeSet;
+use std::time::Instant;
+
 use model::Level;
+use model::object::Task;
 use model::spec::{NetworkAttachment, RestartCondition, TaskSpec};
 use proto::host::restart_policy::When;
 use proto::host::{ChangeContainerReply, ConnectContainerRequest, UpdateContainer};
-use tonic::Status;
+use tonic::{Code, Status};
 
-use super::{NamedService, runs};
+use super::{NamedService, POLL, START_LIMIT, runs, tasks_of};
 use crate::calls::Client;
 
 /// Most attempts to update a service that others change too.
@@ -113,15 +117,34 @@ impl NamedService {
         }
         let mut reply = self.edit(client, true, edit).await?;
         if reply.changed {
-            if self.tasks.iter().any(|task| runs(task) && task.is_live()) {
-                self.await_start(client, None).await?;
+            if let Some(task) = self.tasks.iter().find(|task| runs(task) && task.is_live()) {
+                self.await_networks(client, task).await?;
             }
             reply.warnings.push(format!(
-                "a change of networks restarts service {} if it runs, and lasts until the next deploy: write it into the compose file to keep it",
+                "service {} has these networks until the next deploy: write them into the compose file to keep them",
                 self.service.spec.name
             ));
         }
         Ok(Some(reply.warnings))
+    }
+
+    /// Waits until the node has given a running task the networks of its service, or has started a successor.
+    async fn await_networks(&self, client: &Client<Status>, old: &Task) -> Result<(), Status> {
+        let (began, name) = (Instant::now(), &self.service.spec.name);
+        while began.elapsed() < START_LIMIT {
+            let service = client.service(&self.service.id.to_string()).await?;
+            let tasks = tasks_of(client, &service).await?;
+            let Some(task) = tasks.iter().find(|task| task.id == old.id && task.is_live()) else {
+                return self.await_start(client, None).await;
+            };
+            if task.spec.networks == service.spec.task.networks && is_connected(client, task).await {
+                return Ok(());
+            }
+            tokio::time::sleep(POLL).await;
+        }
+        Err(Status::deadline_exceeded(format!(
+            "the container of service {name} still waits for its networks: look at `rswarm service ps {name}` and `rswarm node ls`"
+        )))
     }
 
     /// Updates the service with the rights of the caller. `may_start`: the edit can make an ended program run again.
@@ -162,6 +185,16 @@ impl NamedService {
                 }
             }
         }
+    }
+}
+
+/// Whether the node of a task shows it in exactly its networks. A caller who may not ask the node relies on the manager.
+async fn is_connected(client: &Client<Status>, task: &Task) -> bool {
+    let Some(node) = task.node else { return false };
+    let wanted = BTreeSet::from_iter(task.spec.networks.iter().map(|n| n.network.to_string()));
+    match client.at_node(node).container(&task.id.to_string()).await {
+        Ok(details) => BTreeSet::from_iter(details.endpoints.into_iter().map(|e| e.network)) == wanted,
+        Err(status) => status.code() == Code::PermissionDenied,
     }
 }
 

@@ -265,10 +265,10 @@ pub fn update_service(
     if unsent.0 != service.spec.unsent.0 && state.level() >= Level::DOCKER_MODEL {
         scratch.edit_service(id, |s| Arc::make_mut(&mut s.spec).unsent = unsent);
     }
-    if scratch
+    let reconnects = scratch
         .service(id)
-        .is_some_and(|new| only_reconnects(state, service, &new.spec))
-    {
+        .is_some_and(|new| only_reconnects(state, service, &new.spec));
+    if reconnects {
         scratch.edit_service(id, |s| s.restart_version = Some(s.spec_version));
     }
     // A repeated `docker stack deploy` sends each job of the stack as it is. Other rights of its user make it no other job.
@@ -285,7 +285,9 @@ pub fn update_service(
         again.task.force_update = again.task.force_update.wrapping_add(1);
         change(&mut scratch, id, again, now, &mut warnings)?;
     }
-    dependencies::restart_dependents(state, &mut scratch, [id], &[], now, &mut warnings)?;
+    if !reconnects {
+        dependencies::restart_dependents(state, &mut scratch, [id], &[], now, &mut warnings)?;
+    }
     let is_same = scratch.service(id).is_some_and(|s| s.spec == service.spec);
     let version = service.spec_version;
     // An older manager would lose the mark.
@@ -303,7 +305,8 @@ pub fn update_service(
     })
 }
 
-/// Whether an update changes only the networks of the containers of a Compose service. As in Docker, these keep their files.
+/// Whether an update changes only the networks of the containers of a Compose service. As in Docker, these keep running,
+/// or at least keep their files.
 fn only_reconnects(state: &State, old: &Service, new: &ServiceSpec) -> bool {
     let mut task = old.spec.task.clone();
     task.networks.clone_from(&new.task.networks);

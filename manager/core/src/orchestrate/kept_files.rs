@@ -31,7 +31,7 @@ pub(super) fn unreplaced(tasks: &[Arc<Task>]) -> Option<&Arc<Task>> {
 pub(super) fn has_same_container(old: &TaskSpec, new: &TaskSpec) -> bool {
     let mut new = new.clone();
     new.force_update = old.force_update;
-    // `network connect` is a restart too.
+    // `network connect` keeps the files of a container that it cannot change in place.
     if old.life() == Life::Compose {
         new.networks.clone_from(&old.networks);
     }

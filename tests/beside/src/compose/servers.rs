@@ -1,4 +1,4 @@
-//! Compose as the judge of a server with several projects. Only two rows of the list excuse a difference here.
+//! Compose as the judge of a server with several projects. Only three rows of the list excuse a difference here.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -18,6 +18,7 @@ use crate::site::Site;
 use crate::verdict::{Candidate, HOLD, LONG_HOLD, Verdict, Wait, other_ending};
 
 const START_EMPTY: &str = "--start-empty";
+const WHOLE_SERVICES: &str = "whole-services";
 
 /// Docker Compose, with lives of whole servers.
 pub struct Servers(pub Compose);
@@ -73,7 +74,8 @@ impl Judge for Servers {
                 .and_then(|output| other_ending(&output, answer.failure.as_deref()));
             replay.verdict.difference =
                 candidate.difference(index, step, step.line().verb, ending, || replay.settle(step));
-            if replay.verdict.difference.is_some() {
+            // The new container writes other marks, so the later answers of Compose do not apply.
+            if replay.verdict.difference.is_some() || replay.verdict.excused.contains(WHOLE_SERVICES) {
                 break;
             }
             replay.player.watch.end_step();
@@ -144,6 +146,13 @@ impl ServerReplay<'_> {
                 let is_open = mismatch.kind() == UPSTREAM && mismatch.expected.is_empty();
                 !is_open && !self.candidate.ignores(verb, &mismatch.kind())
             });
+            let renewed = mismatches
+                .iter()
+                .find(|mismatch| takes_policy_back(&self.record.life.steps[..=index], &self.seen, mismatch));
+            if let Some(subject) = renewed.map(|mismatch| mismatch.subject.clone()) {
+                self.verdict.excused.insert(WHOLE_SERVICES);
+                mismatches.retain(|m| m.subject != subject || (m.aspect != FATE && m.kind() != "data"));
+            }
             let count = mismatches.len();
             mismatches.retain(|mismatch| {
                 !follows_from_copy(&self.record.life.steps[..=index], &self.seen, mismatch)
@@ -193,9 +202,56 @@ fn follows_from_copy(steps: &[Step], seen: &[Observation], mismatch: &Mismatch) 
     mismatch.subject == PROXY && (is_old || is_replaced) && is_listed(COPIED_FILES)
 }
 
+/// Whether the `up` of its project replaces the container that has got `update --restart no`.
+fn takes_policy_back(steps: &[Step], seen: &[Observation], mismatch: &Mismatch) -> bool {
+    let subject = &mismatch.subject;
+    let update = format!("update --restart no {subject}-1");
+    let up = format!(
+        "{}/compose.yaml up",
+        subject.split('-').next().unwrap_or_default()
+    );
+    let at = steps
+        .iter()
+        .rposition(|step| matches!(step, Step::Docker { docker, .. } if *docker == update));
+    mismatch.kind().starts_with("new-not-")
+        && matches!(steps.last(), Some(Step::Command { compose, .. }) if compose.contains(&up))
+        && at.is_some_and(|at| seen[at..].iter().all(|seen| seen.values(subject, FATE) != [NEW]))
+        && is_listed(WHOLE_SERVICES)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_the_first_up_of_its_project_may_replace_an_updated_container() {
+        for (subject, project, fate, is_excused) in [
+            ("wiki-db", "wiki", "kept", true),
+            ("wiki-db", "wiki", NEW, false),
+            ("wiki-db", "front", "kept", false),
+            ("wiki-app", "wiki", "kept", false),
+        ] {
+            let steps = [
+                Step::Docker {
+                    docker: "update --restart no wiki-db-1".into(),
+                    socket: true,
+                },
+                Step::Command {
+                    compose: format!("-f {project}/compose.yaml up -d"),
+                    manager: 0,
+                },
+            ];
+            let seen = |fate: &str| -> Observation {
+                serde_yaml::from_str(&format!("{subject}: {{{FATE}: [{fate}]}}")).unwrap()
+            };
+            let mismatches = seen("kept").mismatches(&seen(NEW));
+            assert_eq!(
+                takes_policy_back(&steps, &[seen(fate)], &mismatches[0]),
+                is_excused,
+                "{subject} {project} {fate}"
+            );
+        }
+    }
 
     #[test]
     fn a_refusal_is_welcome_only_for_an_empty_folder_in_place_of_a_written_one() {
