@@ -20,7 +20,7 @@ use crate::spec::form::to_json;
 use crate::spec::resources::shown_generic;
 use crate::spec::{self, file};
 
-pub use crate::spec::network::host_subnets;
+pub use crate::spec::network::{gateway, host_subnets};
 pub use crate::spec::rollout::{failure_action, leave_out_defaults, order};
 
 /// Adds fields with long values to an object. `json!` would copy these values.

@@ -4,7 +4,7 @@
 use std::sync::{Arc, LazyLock};
 
 use model::object::{Network, Service, Task};
-use model::spec::{EndpointMode, RestartCondition, ServiceSpec, UnsentParts};
+use model::spec::{RestartCondition, ServiceSpec, UnsentParts};
 use serde_json::{Value, json};
 
 use crate::docker;
@@ -162,11 +162,12 @@ pub fn service(s: &Service, networks: &[Arc<Network>], with_defaults: bool) -> V
         }
     }
     // Docker copies the spec of the endpoint when it allocates something for it.
-    let is_unused = s.endpoint.ports.is_empty()
-        && s.endpoint.vips.is_empty()
-        && s.spec.endpoint.mode == EndpointMode::Vip;
+    let is_unused = s.endpoint.ports.is_empty() && s.endpoint.vips.is_empty();
     if is_unused || json["Spec"]["EndpointSpec"].is_null() {
         json["Endpoint"]["Spec"] = json!({});
+    }
+    if let Some(previous) = json.get_mut("PreviousSpec").filter(|_| with_defaults) {
+        clean("Spec", previous, false);
     }
     clean("", &mut json, with_defaults);
     json

@@ -61,7 +61,7 @@ forms! {
 }
 
 /// The address that is kept as the gateway of a subnet: the first behind its own.
-fn gateway(subnet: &IpNet) -> IpAddr {
+pub fn gateway(subnet: &IpNet) -> IpAddr {
     match subnet.network() {
         IpAddr::V4(own) => Ipv4Addr::from(u32::from(own).saturating_add(1)).into(),
         IpAddr::V6(own) => Ipv6Addr::from(u128::from(own).saturating_add(1)).into(),

@@ -28,11 +28,13 @@ pub(super) async fn list(daemon: &Daemon) -> Result<Vec<HostNetwork>, ApiError> 
             continue;
         }
         let network = found.entry(endpoint.network.clone()).or_default();
-        for (address, prefix, gateway) in [
-            (endpoint.address, endpoint.prefix, endpoint.gateway),
-            (endpoint.address6, endpoint.prefix6, endpoint.gateway6),
+        for (address, prefix) in [
+            (endpoint.address, endpoint.prefix),
+            (endpoint.address6, endpoint.prefix6),
         ] {
-            if let Some(new) = subnet(&address, prefix).filter(|new| !network.subnets.contains(new)) {
+            if let Some((new, gateway)) = subnet(&address, prefix)
+                && !network.subnets.contains(&new)
+            {
                 network.subnets.push(new);
                 network.gateways.push(gateway);
             }
@@ -60,10 +62,13 @@ pub(super) async fn find(daemon: &Daemon, reference: &str) -> Result<Option<Host
     Ok(all.pop().filter(|_| all.is_empty()))
 }
 
-fn subnet(address: &str, prefix: u32) -> Option<String> {
+/// The subnet of an address, and its gateway.
+fn subnet(address: &str, prefix: u32) -> Option<(String, String)> {
     let first = match address.parse::<IpAddr>().ok()? {
         IpAddr::V4(own) => IpAddr::V4(own & !Ipv4Addr::from(u32::MAX.checked_shr(prefix)?)),
         IpAddr::V6(own) => IpAddr::V6(own & !Ipv6Addr::from(u128::MAX.checked_shr(prefix)?)),
     };
-    Some(format!("{first}/{prefix}"))
+    let subnet = format!("{first}/{prefix}");
+    let gateway = client::docker::gateway(&subnet.parse().ok()?);
+    Some((subnet, gateway.to_string()))
 }

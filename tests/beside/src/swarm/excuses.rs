@@ -78,7 +78,10 @@ fn kind_by_cause(calls: &[ApiCall], mismatch: &Mismatch, all: &[Mismatch]) -> Op
         call.verb().starts_with("POST services update") && (aspect.contains(name) || last.path.contains(name))
     };
     let makes_no_version = |call: &ApiCall| {
-        call.path.contains("rollback")
+        let block = aspect.rsplit("/PreviousSpec").next().unwrap_or_default();
+        let adds_defaults = expected.is_empty() && found == "<object>" && call.body.get(block).is_some();
+        adds_defaults
+            || call.path.contains("rollback")
             || call.body != json!({}) && !call.body.to_string().contains("/TaskTemplate")
     };
     let parts = Vec::from_iter(
@@ -98,6 +101,11 @@ fn kind_by_cause(calls: &[ApiCall], mismatch: &Mismatch, all: &[Mismatch]) -> Op
             "a list with only ingress".to_owned()
         } else if mismatch.subject == TASKS && last.body.get("/Availability").is_some() {
             format!("{} at a drain", kind(mismatch))
+        } else if mismatch.subject == TASKS && changes_only_ports(last) {
+            format!("{} at a change of ports", kind(mismatch))
+        } else if last.path.contains(r#""name":["fro"]"#) && kind(mismatch) == "extra networks/network front"
+        {
+            "a network that a part of its name finds".to_owned()
         } else if last.host == WORKER
             && ["/Attachable", "/Internal", "/Ingress", "/Labels/owner"]
                 .iter()
@@ -114,6 +122,10 @@ fn kind_by_cause(calls: &[ApiCall], mismatch: &Mismatch, all: &[Mismatch]) -> Op
             return None;
         },
     )
+}
+
+fn changes_only_ports(call: &ApiCall) -> bool {
+    call.body.get("/EndpointSpec").is_some() && !call.body.to_string().contains("/TaskTemplate")
 }
 
 /// A name without drawn names, which is the same for a list and an inspection, and for each copy of a spec.

@@ -31,6 +31,8 @@ networks:
   - missing tasks/NetworksAttachments/network ingress
   - a list with only ingress
   - missing tasks/NetworksAttachments/Network/Spec/IPAMOptions
+  - fate of task is kept, not new at a change of ports
+  - a network that a part of its name finds
 workers:
   - the settings of a network at a worker
 own-fields:
@@ -47,10 +49,11 @@ own-fields:
   - extra nodes/Spec/Drain
   - extra nodes/Status/DataPlane|Disk|Unreached|Used
   - extra tasks/Name
+  - extra tasks/NetworksAttachments/Network/Spec/DriverConfiguration/Name
   - extra tasks/Status/Ready
   - default/AllowFrom|Autoscale|AvailableAtStart|Canary|CanaryWeight|DependsOn|JudgesCanaries|Logins|MaxDelay|OnDisconnect|Probe|Strategy
   - default/PostStart|PreStart|PreStop|Priority|ProgressDeadline|Readiness|Rebalance|ResetAfter|Routes|Schedule|StopFirstIsExplicit
-  - default/Address|Address6|SwapBytes
+  - default/Address|Address6|MonitorIsDefault|SwapBytes
   - blank containers/Config/Volumes
   - other containers/HostConfig/SecurityOpt
 engine-parts:
