@@ -79,19 +79,40 @@ pub fn has_leases(state: &State, node: &Node) -> bool {
     })
 }
 
+/// What another host may still run at the recorded address of a node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum LeftBehind {
+    /// The newcomer has that address, or has taken its tasks along.
+    Nothing,
+    /// Tasks without a lease.
+    Tasks,
+    /// A task with `stop_after`.
+    Leases,
+}
+
+/// What `newcomer` would start a second time if it were a copy. `last_run` is the run that the leader knows as the node.
+pub fn left_behind(state: &State, node: &Node, newcomer: &DaemonRun, last_run: Option<u64>) -> LeftBehind {
+    if newcomer.address == node.description.address || newcomer.continues(last_run) {
+        LeftBehind::Nothing
+    } else if has_leases(state, node) {
+        LeftBehind::Leases
+    } else {
+        LeftBehind::Tasks
+    }
+}
+
 /// Decides about a suspect `newcomer`. `heartbeats` have arrived in the connected session since the leader began to wait for them;
-/// `None`: that session is silent, but its silence is no proof. `is_leased` is the result of [`has_leases`].
+/// `None`: that session is silent, but its silence is no proof.
 pub fn judge(
     node: &Node,
     newcomer: &DaemonRun,
     answer: &AddressAnswer,
     heartbeats: Option<u64>,
-    is_leased: bool,
+    left: LeftBehind,
 ) -> Claim {
-    let has_moved = newcomer.address != node.description.address;
     let is_up = node.status.state != NodeState::Down;
     // A daemon of an earlier release is mute itself, and may still listen at its former address.
-    let may_be_another = newcomer.run != 0 && has_moved;
+    let may_be_another = newcomer.run != 0 && left != LeftBehind::Nothing;
     match answer {
         AddressAnswer::Daemon(found) if found == newcomer => Claim::Granted,
         AddressAnswer::Daemon(_) => Claim::Refused,
@@ -101,7 +122,7 @@ pub fn judge(
         }
         AddressAnswer::Mute if may_be_another && is_up => Claim::Doubtful,
         // The original may be cut off, and the newcomer would start its tasks a second time.
-        AddressAnswer::Nobody | AddressAnswer::Mute if has_moved && is_leased => Claim::Doubtful,
+        AddressAnswer::Nobody | AddressAnswer::Mute if left == LeftBehind::Leases => Claim::Doubtful,
         AddressAnswer::Nobody | AddressAnswer::Mute => Claim::Granted,
     }
 }
@@ -204,8 +225,33 @@ mod tests {
             ),
             ("that of an earlier release", ready, at("b", 0), Mute, 0, Granted),
         ] {
-            let found = judge(&node(state), &newcomer, &answer, Some(heartbeats), false);
+            let found = judge(
+                &node(state),
+                &newcomer,
+                &answer,
+                Some(heartbeats),
+                LeftBehind::Tasks,
+            );
             assert_eq!(found, wanted, "{name}");
+        }
+    }
+
+    #[test]
+    fn a_known_daemon_leaves_an_address_at_which_a_stranger_answers() {
+        let state = crate::orchestrate::tests::Sim::new(1).state;
+        let (node, newcomer) = (node(NodeState::Ready), at("b", 1));
+        for (last_run, answer, wanted) in [
+            (Some(1), Mute, Granted),
+            (Some(1), Daemon(at("a", 1)), Refused),
+            (Some(2), Mute, Doubtful),
+            (None, Mute, Doubtful),
+        ] {
+            let left = left_behind(&state, &node, &newcomer, last_run);
+            assert_eq!(
+                judge(&node, &newcomer, &answer, Some(0), left),
+                wanted,
+                "{last_run:?}"
+            );
         }
     }
 
@@ -214,7 +260,10 @@ mod tests {
         assert!(silence_is_proof(Duration::from_secs(1)));
         assert!(!silence_is_proof(Duration::from_millis(1_900)));
         for (state, wanted) in [(NodeState::Ready, Doubtful), (NodeState::Down, Granted)] {
-            assert_eq!(judge(&node(state), &at("b", 2), &Nobody, None, false), wanted);
+            assert_eq!(
+                judge(&node(state), &at("b", 2), &Nobody, None, LeftBehind::Tasks),
+                wanted
+            );
         }
     }
 

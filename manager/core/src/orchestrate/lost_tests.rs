@@ -356,7 +356,7 @@ fn the_level_of_leases_waits_for_a_node_with_a_stop_after_task() {
 
 #[test]
 fn a_new_address_waits_only_for_the_leases_of_its_node() {
-    use admit::duplicate::{AddressAnswer, Claim, DaemonRun, has_leases, judge};
+    use admit::duplicate::{AddressAnswer, Claim, DaemonRun, judge, left_behind};
     let newcomer = DaemonRun {
         run: 2,
         address: "elsewhere".into(),
@@ -370,8 +370,8 @@ fn a_new_address_waits_only_for_the_leases_of_its_node() {
         let (mut sim, _) = cluster(|spec| spec.task.on_disconnect = rule);
         set_status(&mut sim, status);
         let node = sim.state.node(NodeId(1)).expect("the node exists");
-        let is_leased = has_leases(&sim.state, node);
-        let found = judge(node, &newcomer, &AddressAnswer::Nobody, Some(0), is_leased);
+        let left = left_behind(&sim.state, node, &newcomer, None);
+        let found = judge(node, &newcomer, &AddressAnswer::Nobody, Some(0), left);
         assert_eq!(found, wanted, "{rule:?}, {:?}", node.status);
     }
 }

@@ -65,16 +65,18 @@ impl Duplicates {
             false => Some(0),
         };
         let original = &node.description.address;
-        // The leader's own host is the node: it has the votes of the managers.
-        let is_own = sessions.log.connections().keychain().node() == Some(node.id);
+        let keychain = sessions.log.connections().keychain();
         let state = sessions.log.read();
-        let last_run = {
+        // The leader's own daemon is the node: it has the votes of the managers.
+        let last_run = if keychain.node() == Some(node.id) {
+            Some(keychain.run())
+        } else {
             let mut granted = self.granted.lock();
             granted.retain(|node, _| state.node(*node).is_some());
             granted.get(&node.id).copied()
         };
-        let is_leased = !is_own && !newcomer.continues(last_run) && duplicate::has_leases(&state, node);
-        match duplicate::judge(node, newcomer, &answer, heartbeats, is_leased) {
+        let left = duplicate::left_behind(&state, node, newcomer, last_run);
+        match duplicate::judge(node, newcomer, &answer, heartbeats, left) {
             Claim::Granted => {
                 self.grant(node.id, newcomer);
                 Ok(())
