@@ -75,7 +75,7 @@ async fn add(client: &Client, mut login: Login, cluster: &str, args: &AddArgs) -
         }
     }
     if facts.has_systemd {
-        set_up_networkd(&login, &["exempt-links", NETWORK_FILE]).await?;
+        set_up_networkd(&login).await?;
     }
     if facts.program.is_some() {
         examine(&login, program).await?;
@@ -92,12 +92,7 @@ async fn add(client: &Client, mut login: Login, cluster: &str, args: &AddArgs) -
     }
     match info {
         Some(info) if info.active || info.locked => member(client, &info, cluster, args.role).await,
-        Some(_) => {
-            if facts.has_systemd {
-                set_up_networkd(&login, &["release-links", RELEASE_LINKS]).await?;
-            }
-            join(client, &there(), args).await
-        }
+        Some(_) => join(client, &there(), args).await,
         None => Err(Fail::new(format!(
             "its daemon does not answer after {} s. A login that prints text also causes this. The log of the daemon ends with:\n{}",
             PATIENCE.as_secs(),
@@ -119,11 +114,7 @@ async fn install(login: &Login, program: Option<&Path>) -> Result<(), Fail> {
 
 async fn examine(login: &Login, program: &str) -> Result<(), Fail> {
     render::progress("Checking the host");
-    let mut output = login.run(&[program, "doctor"]).await?;
-    // systemd-networkd may claim the test link until it reads its new file. A reload can touch other links, so a good host gets none.
-    if !output.status.success() && login.run(&step(&["reload-links"])).await?.status.success() {
-        output = login.run(&[program, "doctor"]).await?;
-    }
+    let output = login.run(&[program, "doctor"]).await?;
     require_success("the check of the host", &output)?;
     said(&output).lines().for_each(render::progress);
     Ok(())
@@ -143,9 +134,11 @@ async fn start(login: &Login, program: &str, has_systemd: bool) -> Result<(), Fa
     require_success("the start of the daemon", &output)
 }
 
-/// Runs a step that keeps systemd-networkd off the links of rswarm. Most hosts work without that, so a failure is only a warning.
-async fn set_up_networkd(login: &Login, words: &[&str]) -> Result<(), Fail> {
-    let output = login.run(&step(words)).await?;
+/// Keeps systemd-networkd off the links of rswarm. Most hosts work without that, so a failure is only a warning.
+async fn set_up_networkd(login: &Login) -> Result<(), Fail> {
+    let output = login
+        .run(&step(&["exempt-links", NETWORK_FILE, RELEASE_LINKS]))
+        .await?;
     if let Err(error) = require_success("the setup of systemd-networkd", &output) {
         render::warn(&error.message);
     }

@@ -147,6 +147,26 @@ mod tests {
     }
 
     #[test]
+    fn only_a_running_networkd_is_tried_with_a_link_that_never_stays() {
+        let folder = tempfile::tempdir().unwrap();
+        let steps = STEPS.replace("/usr/", &format!("{}/", folder.path().display()));
+        for (is_active, wanted) in [(true, "add\nrelease\ndel"), (false, "")] {
+            let script = format!("ip() {{ echo $2; }}; systemctl() {{ {is_active}; }}\n{steps}");
+            let words = [
+                "-c",
+                script.as_str(),
+                "rswarm",
+                "a",
+                "exempt-links",
+                "",
+                "echo release; false",
+            ];
+            let output = std::process::Command::new("sh").args(words).output().unwrap();
+            assert_eq!(said(&output), wanted);
+        }
+    }
+
+    #[test]
     fn only_the_first_of_two_runs_installs_its_program() {
         let (_, contents) = run_step("keep", &["run-a.new", "run-b.new", "run-c.switched"]);
         assert_eq!(contents, ["run-a.new"]);
