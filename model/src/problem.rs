@@ -30,7 +30,7 @@ pub struct ClusterProblem {
 /// An object that suffers from a [`ClusterProblem`].
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct AffectedObject {
-    /// `node`, `manager`, `service`, `volume`, `stack`, `route` or `receiver`.
+    /// `node`, `manager`, `service`, `volume`, `stack`, `route`, `network`, `subnet` or `receiver`.
     pub kind: String,
     /// Name of the object.
     pub name: String,

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeSet;
 
-use manager_core::stacks::way_back::written_places;
 use model::object::{Object, Service, SlotKey, Task, UpdateState};
+use model::spec::Mount;
 use model::task_state::DesiredState;
 
 use super::Seen;
@@ -85,7 +85,7 @@ fn has_no_other_version(seen: &Seen<'_>, service: &Service, slot: SlotKey) -> bo
     let is_added = service.is_growing() && before.is_some_and(|last| slot > SlotKey::Replica(last));
     let mut tasks = seen.after.tasks_of_service(service.id);
     !is_added
-        && !written_places(&service.spec).is_empty()
+        && service.spec.task.mounts().any(Mount::is_shared_and_writable)
         && !tasks.any(|t| t.is_live() && !service.is_current(t) && seen.before.task(t.id).is_some())
 }
 

@@ -9,7 +9,7 @@ use model::spec::{ImageRef, StackOrigin};
 use super::{Admitted, Refusal, RefusalKind};
 use crate::stacks;
 use crate::state::State;
-use crate::state::deploy_records::{only_scales, scaled_like};
+use crate::state::deploy_records::{keeps_version, scaled_like};
 use crate::txn::{Change, Entry};
 
 /// What the client of a deploy has read. Indexes are those of the log: revisions can be continued, and a purge restarts their numbers.
@@ -134,7 +134,7 @@ impl DeployBasis {
             if revision.number == stack.oldest && stack.oldest > 1 {
                 return Err(self.stop("changes that the history no longer has"));
             }
-            changes.retain(|change| !only_scales(change));
+            changes.retain(|change| !keeps_version(change));
             if !changes.is_empty() || revision.release.is_some() {
                 others.push(OtherChange {
                     index,

@@ -10,7 +10,7 @@ use model::spec::ServiceSpec;
 
 use super::{changes_by_revision, differences, objects_at};
 use crate::state::State;
-use crate::state::deploy_records::{only_changes_rights, only_scales};
+use crate::state::deploy_records::{keeps_version, only_changes_rights};
 use crate::txn::Change;
 
 /// The command of a revision that a deploy has made, by whichever way.
@@ -28,7 +28,7 @@ fn present_version(state: &State, stack: &Stack) -> Option<u64> {
     let mut all = stack.history.iter().zip(changes_by_revision(state, stack));
     let found = all.rfind(|(revision, changes)| {
         let counts = |c: &Change| is_deploy(stack, revision.number) || matches!(c.key, Key::Service(_));
-        !revision.is_automatic && changes.iter().any(|c| counts(c) && !only_scales(c))
+        !revision.is_automatic && changes.iter().any(|c| counts(c) && !keeps_version(c))
     });
     found.map(|(revision, _)| revision.number)
 }
@@ -114,7 +114,7 @@ pub(crate) fn deploy_of_version(state: &State, stack: &Stack, number: u64) -> Op
             );
             changes
                 .iter()
-                .all(only_scales)
+                .all(keeps_version)
                 .then_some((r.number, !changes.is_empty()))
         })
 }
@@ -123,11 +123,11 @@ pub(crate) fn deploy_of_version(state: &State, stack: &Stack, number: u64) -> Op
 pub(crate) fn has_same_workloads(state: &State, stack: &Stack, one: u64, other: u64) -> bool {
     let is_workload = |object: &Object| matches!(object, Object::Service(s) if !s.spec.mode.is_job());
     let at = |number| objects_at(state, stack, number).into_values().filter(is_workload);
-    one == other || differences(at(one), at(other)).iter().all(only_scales)
+    one == other || differences(at(one), at(other)).iter().all(keeps_version)
 }
 
 /// The volumes and folders to which the containers of a service can write. Paths such as `/etc/localtime` hold no data.
-pub fn written_places(spec: &ServiceSpec) -> Vec<String> {
+pub(crate) fn written_places(spec: &ServiceSpec) -> Vec<String> {
     let paths = spec.task.host_paths();
     let mounts = spec.task.mounts().filter(|mount| mount.is_shared_and_writable());
     Vec::from_iter(mounts.filter_map(|mount| match mount.node_path() {
@@ -171,7 +171,7 @@ pub fn warnings(state: &State, stack: &Stack, number: u64) -> Vec<String> {
     let doubt = if matches!(result, Some(DeployResult::Failed | DeployResult::RolledBack)) {
         format!("revision {number} of stack {name} did not succeed")
     } else if good != Some(number)
-        && changes.iter().all(only_scales)
+        && changes.iter().all(keeps_version)
         && !changes.iter().all(only_changes_rights)
     {
         format!("this rollback of stack {name} changes only numbers of replicas")

@@ -104,8 +104,8 @@ pub(crate) fn scaled_like(spec: &ServiceSpec, other: &ServiceSpec) -> ServiceSpe
     spec
 }
 
-/// Whether a change leaves a service at its version.
-pub(crate) fn only_scales(change: &Change) -> bool {
+/// Whether a change leaves a service at its version, as a scaling or a restart does.
+pub(crate) fn keeps_version(change: &Change) -> bool {
     matches!((&change.before, &change.after), (Some(Object::Service(was)), Some(Object::Service(is)))
         if scaled_like(&was.spec, &is.spec) == *is.spec)
 }
@@ -115,14 +115,14 @@ pub(crate) fn only_changes_rights(change: &Change) -> bool {
     let (Some(Object::Service(was)), Some(Object::Service(is))) = (&change.before, &change.after) else {
         return false;
     };
-    was.spec.is_confined != is.spec.is_confined && was.spec.mode == is.spec.mode && only_scales(change)
+    was.spec.is_confined != is.spec.is_confined && was.spec.mode == is.spec.mode && keeps_version(change)
 }
 
 /// The name of a changed service, and the result of the deploys that await it; `None` for a scaling or a restart.
 pub(super) fn replacement(change: &Change) -> Option<(ServiceId, (&str, DeployResult))> {
     let Key::Service(id) = change.key else { return None };
     let name = change.after.as_ref().or(change.before.as_ref())?.name();
-    if only_scales(change) {
+    if keeps_version(change) {
         return None;
     }
     if let (Some(Object::Service(was)), Some(Object::Service(is))) = (&change.before, &change.after)

@@ -45,16 +45,15 @@ pub(crate) fn has_worked(stack: &Stack, number: u64) -> bool {
         .is_some_and(|r| r.result == DeployResult::Succeeded && !r.leaves_faults)
 }
 
-/// Whether a job is there by a rollback to a revision that has worked. Data does not go back, so the job may refuse it.
+/// Whether a rollback to a revision that has worked has brought this version of a job back. Data does not go back, so the job may refuse it.
 pub(crate) fn is_repeated_by_rollback(state: &State, job: &Service) -> bool {
     let Some(stack) = stack_of_service(job).and_then(|name| state.stack(name)) else {
         return false;
     };
     let last = stack.history.iter().rev().find_map(|revision| {
-        stack.result(revision.number).filter(|r| {
-            matches!(r.kind, RevisionKind::Deploy | RevisionKind::Rollback)
-                || revision.changed.contains(&Key::Service(job.id))
-        })
+        let is_same = |old: &Object| matches!(old, Object::Service(old) if old.id == job.id && old.spec.task.runs_like(&job.spec.task));
+        let has_brought_it = revision.changed.contains(&Key::Service(job.id)) && !revision.before.iter().any(is_same);
+        stack.result(revision.number).filter(|r| has_brought_it || r.kind == RevisionKind::Deploy)
     });
     let target = last
         .filter(|r| r.kind == RevisionKind::Rollback)

@@ -10,7 +10,7 @@ use model::task_state::{DesiredState, TaskState};
 
 use crate::stacks::way_back::{common_place, written_places};
 use crate::stacks::{changes_by_revision, differences, objects_at};
-use crate::state::deploy_records::only_scales;
+use crate::state::deploy_records::keeps_version;
 use crate::state::{Kind, State, refers_to};
 use crate::txn::Change;
 
@@ -53,7 +53,7 @@ impl ChangesBeside {
             all.filter(|(r, _)| r.number > target && r.number != revision && !r.is_automatic)
         {
             for change in &changes {
-                if !only_scales(change) {
+                if !keeps_version(change) {
                     found
                         .later
                         .extend((other.number > revision).then(|| changed_name(change)));
@@ -167,7 +167,7 @@ impl StackParting {
                     .is_some_and(|own| own.result == DeployResult::Succeeded)
                 && changes
                     .iter()
-                    .any(|c| !only_scales(c) && self.returning.contains(&changed_name(c)))
+                    .any(|c| !keeps_version(c) && self.returning.contains(&changed_name(c)))
         });
         found.map(|(r, _)| r.number)
     }

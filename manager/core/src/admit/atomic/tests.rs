@@ -231,6 +231,24 @@ fn a_failed_migration_holds_nothing_back_in_a_rollback_to_a_good_revision() {
 }
 
 #[test]
+fn a_rollback_excuses_only_a_job_whose_version_it_brings_back() {
+    for (script, wanted) in [
+        ("a,a,job b,a,job 1", false),
+        ("a,a,job a,b,job 1", true),
+        ("a,a,job b,a,job b,b,job 2 1", true),
+        ("a,a,job a,b,job 1 b,a,job", false),
+    ] {
+        let state = after(script).state;
+        let job = state.services().find(|s| s.spec.name == "shop_job").unwrap();
+        assert_eq!(
+            crate::state::migrations::is_repeated_by_rollback(&state, job),
+            wanted,
+            "{script}"
+        );
+    }
+}
+
+#[test]
 fn both_deploys_name_an_interrupted_migration() {
     let mut sim = after("a,a,job a,b,job,runs:a,brief");
     let next = admit::deploy_stack(&sim.state, files("a,c,job"), false, sim.now, &mut sim.ids).unwrap();
