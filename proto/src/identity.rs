@@ -24,7 +24,7 @@ use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use tokio::sync::watch;
 
 use crate::own_address;
-use crate::own_link::{self, Fallback};
+use crate::own_link::{self, Fallback, LinkRecord};
 
 /// Organisational unit of managers in the subject of a certificate.
 pub const UNIT_MANAGER: &str = "rswarm-manager";
@@ -47,9 +47,7 @@ const ADDRESSES: &str = "place";
 /// Name of the file with the address that the operator set. It is a separate file because older versions reject unknown
 /// lines in the file [`ADDRESSES`].
 const ADVERTISED: &str = "advertised";
-/// Name of the file with what the operator gave as the address, also where [`ADVERTISED`] is empty. Version 0.7 did not write it.
-const GIVEN: &str = "given";
-/// Name of the file with the address of this node and the interface on which it was last seen.
+/// Name of the file with the [`LinkRecord`]. Version 0.7 ignores it, and would take anything in [`ADVERTISED`] for an address.
 const LINK: &str = "link";
 /// Time for which a node waits for an address whose interface was never recorded. Then it follows its routes.
 const UNKNOWN_LINK_LIMIT: Duration = Duration::from_secs(60);
@@ -727,13 +725,26 @@ impl Keychain {
             .or_else(|_| text.parse());
         let is_own = host.is_ok_and(own_address::is_own);
         let files = self.inner.files.lock();
-        self.write(&files, GIVEN, text)?;
+        let record = LinkRecord {
+            is_given: !text.is_empty(),
+            seen: None,
+        };
+        self.write(&files, LINK, &record.write())?;
         self.write(&files, ADVERTISED, if is_own { "" } else { text })
     }
 
     /// Notes whether this node is the only one of its cluster. Then no other node relies on its link.
     pub fn set_whole_cluster(&self, is_whole: bool) {
         self.inner.is_whole_cluster.store(is_whole, Ordering::Relaxed);
+    }
+
+    /// See [`Self::set_whole_cluster`].
+    pub fn is_whole_cluster(&self) -> bool {
+        self.inner.is_whole_cluster.load(Ordering::Relaxed)
+    }
+
+    fn link_record(&self) -> Result<LinkRecord, IdentityError> {
+        Ok(LinkRecord::read(&self.file(LINK)?.unwrap_or_default()))
     }
 
     /// Determines the address of this node again, and stores it if it has changed. Returns the new address in that
@@ -745,20 +756,16 @@ impl Keychain {
     /// [`IdentityError::Io`].
     pub fn renew_address(&self) -> Result<Option<String>, IdentityError> {
         let addresses = self.addresses();
-        let advertised = match fs::read_to_string(self.inner.dir.join(ADVERTISED)) {
-            Ok(text) => text,
+        let Some(advertised) = self.file(ADVERTISED)? else {
             // An earlier version joined the cluster and stored only the address or name that it told the others.
-            Err(_) => {
-                self.set_advertised(&addresses.address)?;
-                return Ok(None);
-            }
+            self.set_advertised(&addresses.address)?;
+            return Ok(None);
         };
         let Ok(known) = addresses.address.parse::<SocketAddr>() else {
             return Ok(None);
         };
-        let record = self.file(LINK)?.unwrap_or_default();
-        // An earlier release changes the address without the record.
-        let link = record.strip_prefix(format!("{} ", known.ip()).as_str());
+        let record = self.link_record()?;
+        let link = record.link_of(known.ip());
         let is_detected = advertised.is_empty() || link == Some(own_address::name_and_port(&advertised).0);
         let mut address = match is_detected {
             true => known,
@@ -777,12 +784,11 @@ impl Keychain {
             .map(|(since, _)| since.elapsed());
         // No interface lists all loopback addresses.
         let needs_link = is_detected && !known.ip().is_loopback();
-        let is_whole_cluster = self.inner.is_whole_cluster.load(Ordering::Relaxed);
-        let is_given = !advertised.is_empty() || self.file(GIVEN)?.is_some_and(|text| !text.is_empty());
+        let is_given = !advertised.is_empty() || record.is_given;
         let fallback = match link {
             // With `--listen-addr IP`, nothing would listen at another address.
             _ if !needs_link || addresses.listen == addresses.address => Fallback::Wait,
-            Some(link) => Fallback::from_link(link, is_whole_cluster, is_given),
+            Some(link) => Fallback::from_link(link, self.is_whole_cluster(), is_given),
             None if waited > Some(UNKNOWN_LINK_LIMIT) => Fallback::Routed,
             None => Fallback::Wait,
         };
@@ -799,20 +805,24 @@ impl Keychain {
         if let Some(address) = &moved {
             self.set_address(address)?;
         }
-        if let Some(seen) = found
-            .map(|(link, ip)| format!("{ip} {link}"))
-            .filter(|seen| *seen != record)
-        {
-            self.write(&self.inner.files.lock(), LINK, &seen)?;
+        if found.is_some() && found != record.seen.as_ref() {
+            let files = self.inner.files.lock();
+            // The operator's choice may have been stored meanwhile.
+            let mut record = self.link_record()?;
+            record.seen = found.cloned();
+            self.write(&files, LINK, &record.write())?;
         }
         Ok(moved)
     }
 
     /// Whether the address of this node was ever seen on an interface. Then no router translates it, even while it is missing.
+    /// An unreadable record counts as a link, because packets for a VPN could otherwise leave by the default route.
     pub fn has_link(&self) -> bool {
-        let record = self.file(LINK).ok().flatten().unwrap_or_default();
+        let Ok(record) = self.link_record() else {
+            return true;
+        };
         let known = self.addresses().address.parse::<SocketAddr>();
-        known.is_ok_and(|known| record.starts_with(&format!("{} ", known.ip())))
+        known.is_ok_and(|known| record.link_of(known.ip()).is_some())
     }
 
     fn note_waiting(&self, why: Option<String>) {
@@ -848,7 +858,6 @@ impl Keychain {
     pub fn change_address(&self, advertise: &str, address: &str) -> Result<bool, IdentityError> {
         let _choosing = self.inner.choosing.lock();
         self.set_advertised(advertise)?;
-        self.write(&self.inner.files.lock(), LINK, "")?;
         let old = self.addresses();
         let moves_listener =
             old.listen == old.address && old.listen != address && own_address::is_own_address(address);
@@ -977,10 +986,10 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let keychain = Keychain::new(folder.path());
         keychain.set_address("203.0.113.77:2377").unwrap();
-        fs::write(folder.path().join(LINK), "203.0.113.77 late0").unwrap();
-        assert!(keychain.has_link());
         for advertise in ["", "late0"] {
             keychain.set_advertised(advertise).unwrap();
+            fs::write(folder.path().join(LINK), "found 203.0.113.77 late0").unwrap();
+            assert!(keychain.has_link());
             assert_eq!(keychain.renew_address().unwrap(), None);
             assert!(
                 keychain
@@ -990,13 +999,29 @@ mod tests {
             );
         }
         // A translated address is on no link.
-        for (address, record) in [("203.0.113.77:2377", ""), ("127.0.0.1:2377", "127.0.0.1 lo")] {
+        for (address, record) in [
+            ("203.0.113.77:2377", "given"),
+            ("127.0.0.1:2377", "given 127.0.0.1 lo"),
+        ] {
             keychain.change_address(address, address).unwrap();
             assert_eq!(keychain.renew_address().unwrap(), None);
             assert_eq!(keychain.address_problem(), None);
             assert_eq!(keychain.file(LINK).unwrap().unwrap(), record);
-            assert_eq!(keychain.has_link(), !record.is_empty());
+            assert_eq!(keychain.has_link(), record != "given");
         }
+    }
+
+    #[test]
+    fn an_unreadable_file_is_not_a_missing_one() {
+        let folder = tempfile::tempdir().unwrap();
+        let keychain = Keychain::new(folder.path());
+        keychain.set_address("203.0.113.77:2377").unwrap();
+        assert!(!keychain.has_link());
+        for name in [LINK, ADVERTISED] {
+            fs::write(folder.path().join(name), [0xff]).unwrap();
+        }
+        keychain.renew_address().unwrap_err();
+        assert!(keychain.has_link());
     }
 
     #[test]

@@ -3,7 +3,7 @@
 //! The address may change with each DHCP lease.
 
 use std::io;
-use std::net::{IpAddr, SocketAddr, UdpSocket};
+use std::net::{IpAddr, SocketAddr, SocketAddrV4, UdpSocket};
 
 use crate::own_link::{LinkAddress, is_routable};
 
@@ -159,6 +159,13 @@ pub fn ipv6_warning(address: &str) -> Option<String> {
     })
 }
 
+/// Says who can join at a private `address`. It is no warning, because a host cannot tell NAT from an ordinary private network.
+pub fn private_note(address: &str) -> Option<String> {
+    let ip = *address.parse::<SocketAddrV4>().ok()?.ip();
+    ip.is_private()
+        .then(|| format!("{ip} is a private address. If NAT lies between this host and another, {USE_VPN}."))
+}
+
 /// Returns what `advertise` stands for now: a name, or an address of another device that forwards connections to this host.
 /// `port` counts if it has none.
 pub(crate) fn advertised(advertise: &str, port: u16) -> Option<SocketAddr> {
@@ -209,6 +216,14 @@ mod tests {
                 (Err(got), Err(part)) => assert!(got.to_string().contains(part), "{got}"),
                 (got, _) => panic!("{own:?}: {got:?}"),
             }
+        }
+    }
+
+    #[test]
+    fn only_a_private_address_gets_a_note_on_nat() {
+        assert!(private_note("192.168.1.2:2377").unwrap().contains(USE_VPN));
+        for address in ["192.0.2.1:2377", "127.0.0.1:2377", "100.64.0.1:2377"] {
+            assert_eq!(private_note(address), None);
         }
     }
 

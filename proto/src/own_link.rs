@@ -6,6 +6,38 @@ use std::net::IpAddr;
 /// An address of this host, with the name of its interface.
 pub(crate) type LinkAddress = (String, IpAddr);
 
+/// How a node came by its address. Its text is `given` or `found`, and then `IP INTERFACE` once an interface had the address.
+#[derive(Debug)]
+pub(crate) struct LinkRecord {
+    /// Whether the operator has chosen the address.
+    pub(crate) is_given: bool,
+    pub(crate) seen: Option<LinkAddress>,
+}
+
+impl LinkRecord {
+    pub(crate) fn read(text: &str) -> Self {
+        let mut words = text.split_whitespace();
+        let is_given = words.next() == Some("given");
+        let ip: Option<IpAddr> = words.next().and_then(|ip| ip.parse().ok());
+        let seen = words.next().map(String::from).zip(ip);
+        Self { is_given, seen }
+    }
+
+    pub(crate) fn write(&self) -> String {
+        let origin = if self.is_given { "given" } else { "found" };
+        match &self.seen {
+            Some((link, ip)) => format!("{origin} {ip} {link}"),
+            None => origin.to_owned(),
+        }
+    }
+
+    /// The interface that last had `known`. An earlier release changes the address without the record.
+    pub(crate) fn link_of(&self, known: IpAddr) -> Option<&str> {
+        let (link, ip) = self.seen.as_ref()?;
+        (*ip == known).then_some(link.as_str())
+    }
+}
+
 /// What a node may do when its address is gone.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Fallback<'a> {

@@ -19,6 +19,7 @@ mod health_notice;
 mod hook_jobs;
 mod job;
 mod join;
+pub mod join_address;
 mod joined_services;
 pub mod level;
 mod manual_files;

@@ -21,6 +21,7 @@ mod lines;
 mod moved;
 mod past;
 mod poor;
+mod renewals;
 mod site;
 mod usage;
 

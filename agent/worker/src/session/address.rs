@@ -20,7 +20,7 @@ pub(super) async fn renew(keychain: &Keychain, network: &HostNetwork) {
         match keychain.renew_address() {
             Ok(Some(address)) => tracing::info!(address, "the address of this host has changed"),
             Ok(None) => {}
-            Err(error) => tracing::warn!(%error, "cannot store the new address of this host"),
+            Err(error) => tracing::warn!(%error, "cannot renew the address of this host"),
         }
         if has_waited && keychain.address_problem().is_none() {
             tracing::info!("this node has an address again");

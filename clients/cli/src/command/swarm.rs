@@ -345,6 +345,9 @@ async fn init(client: &Client, args: InitArgs) -> Result<(), Fail> {
     render::line(
         "\nTo install rswarm on another host over SSH and join it, run 'rswarm swarm add USER@HOST'.",
     );
+    if let Some(note) = proto::own_address::private_note(&reply.address) {
+        render::line(format!("\n{note}"));
+    }
     unlock_line(&reply.unlock_key);
     Ok(())
 }

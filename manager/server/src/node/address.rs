@@ -1,17 +1,21 @@
 //! Addresses at which a node listens and at which other nodes reach it.
 
 use std::net::{IpAddr, SocketAddr, TcpListener};
+use std::os::fd::AsFd;
 use std::sync::Arc;
+use std::time::Duration;
 
 use proto::identity::{Keychain, NodeAddresses};
 use proto::own_address::{self, NEEDS_IPV4, OwnAddressError, USE_VPN};
-use rustix::net::{AddressFamily, SocketFlags, SocketType, sockopt};
+use tokio::net::TcpSocket;
 
 use super::ClusterError;
 use crate::raft::Log;
 
 /// Default TCP port at which a node accepts connections from other nodes. Docker Swarm uses the same port.
 pub(crate) const PORT: u16 = 2377;
+/// Time between two counts of the nodes while this node waits for its address.
+const COUNT_EVERY: Duration = Duration::from_millis(500);
 
 impl From<OwnAddressError> for ClusterError {
     fn from(error: OwnAddressError) -> Self {
@@ -36,17 +40,15 @@ pub(super) fn bind_stored(address: &str) -> Result<TcpListener, ClusterError> {
 }
 
 fn bind_absent(address: SocketAddr) -> std::io::Result<TcpListener> {
-    let family = if address.is_ipv4() {
-        AddressFamily::INET
-    } else {
-        AddressFamily::INET6
+    let socket = match address {
+        SocketAddr::V4(_) => TcpSocket::new_v4()?,
+        SocketAddr::V6(_) => TcpSocket::new_v6()?,
     };
-    let socket = rustix::net::socket_with(family, SocketType::STREAM, SocketFlags::CLOEXEC, None)?;
-    sockopt::set_socket_reuseaddr(&socket, true)?;
+    socket.set_reuseaddr(true)?;
     // The option holds for both families.
-    sockopt::set_ip_freebind(&socket, true)?;
-    rustix::net::bind(&socket, &address)?;
-    Ok(socket.into())
+    rustix::net::sockopt::set_ip_freebind(&socket, true)?;
+    socket.bind(address)?;
+    Ok(socket.as_fd().try_clone_to_owned()?.into())
 }
 
 fn listen_on(address: &str, bound: std::io::Result<TcpListener>) -> Result<TcpListener, ClusterError> {
@@ -176,19 +178,18 @@ pub(crate) fn new_cluster_warning(address: &str, has_only_ipv6: bool, must_leave
     })
 }
 
-/// Keeps the keychain informed whether this node is the whole cluster.
+/// Tells the keychain whether this node is the whole cluster. That matters only while the node waits for its address.
 pub(super) async fn watch_node_count(keychain: Keychain, log: Arc<Log>) {
-    let mut changes = log.subscribe();
-    let mut is_whole = false;
     loop {
-        // After a start, the state may lack nodes whose entries are not applied yet.
-        is_whole = log.read().node_count() == 1
-            && log.members().len() < 2
-            && (is_whole || log.read_latest().await.is_ok_and(|state| state.node_count() == 1));
-        keychain.set_whole_cluster(is_whole);
-        if changes.next().await.is_none() {
-            return;
+        keychain.moved_from(&keychain.addresses().address).await;
+        while keychain.address_problem().is_some() {
+            // After a start, the state may lack nodes whose entries are not applied yet.
+            let is_whole =
+                log.members().len() < 2 && log.read_latest().await.is_ok_and(|state| state.node_count() == 1);
+            keychain.set_whole_cluster(is_whole);
+            tokio::time::sleep(COUNT_EVERY).await;
         }
+        keychain.set_whole_cluster(false);
     }
 }
 

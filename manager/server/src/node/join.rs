@@ -210,15 +210,31 @@ async fn find_moved_manager(keychain: &Keychain, addresses: &[String]) -> Result
     for address in addresses {
         let address = with_port(address, PORT)?;
         let guesses = known.iter().map(|(node, _)| (*node, address.clone())).collect();
-        if let Some(moved) = first_reachable(keychain, guesses).await {
-            return Ok(keychain.set_manager(moved, &address)?);
-        }
-        last = JoinError::Remote(format!(
-            "this node is a worker of the cluster already, and no manager that it knows answers at {address}: check the address and \
-             the port"
-        ));
+        last = match first_reachable(keychain, guesses).await {
+            Some(moved) if !lacks_address(keychain, moved, &address).await => {
+                return Ok(keychain.set_manager(moved, &address)?);
+            }
+            Some(_) => JoinError::Refused(format!(
+                "the manager at {address} still waits for its own address, so this node would stay down: follow the advice of \
+                 `rswarm info` on that manager, and join again"
+            )),
+            None => JoinError::Remote(format!(
+                "this node is a worker of the cluster already, and no manager that it knows answers at {address}: check the address and \
+                 the port"
+            )),
+        };
     }
     Err(last.into())
+}
+
+/// Whether a manager says that it waits for its address. It would send its workers back there.
+async fn lacks_address(keychain: &Keychain, manager: NodeId, address: &str) -> bool {
+    let Ok(channel) = channel::connect_node(keychain, address, Expect::Node(manager)).await else {
+        return false;
+    };
+    let mut client = CaClient::new(channel);
+    let reply = tokio::time::timeout(LIMIT, client.get_authority(GetAuthorityRequest {})).await;
+    matches!(reply, Ok(Ok(reply)) if reply.get_ref().lacks_address)
 }
 
 /// Returns the first of the nodes that proves its identity at the given address.

@@ -157,6 +157,7 @@ impl Ca for CaRpc {
         let cluster = cluster.ok_or_else(|| Status::unavailable("this node is not a manager"))?;
         Ok(Response::new(w::GetAuthorityReply {
             certificate: cluster_of(&cluster)?.security.signing().certificate.clone(),
+            lacks_address: self.check_own_address().is_err(),
         }))
     }
 

@@ -1,5 +1,7 @@
 //! A worker whose only manager has a new address.
 
+use std::time::{Duration, Instant};
+
 use manager_server::{Manager, ManagerConfig};
 use proto::control::control_client::ControlClient;
 use proto::control::{InitClusterRequest, JoinClusterRequest};
@@ -9,7 +11,7 @@ use tonic::transport::Channel;
 use super::site::serve_port;
 use crate::common;
 
-async fn host(name: &str) -> (Manager, ControlClient<Channel>, tempfile::TempDir) {
+pub(super) async fn host(name: &str) -> (Manager, ControlClient<Channel>, tempfile::TempDir) {
     let dir = tempfile::tempdir().unwrap();
     let config = ManagerConfig {
         data_dir: dir.path().to_path_buf(),
@@ -22,7 +24,7 @@ async fn host(name: &str) -> (Manager, ControlClient<Channel>, tempfile::TempDir
 }
 
 /// Makes a cluster, and returns the request to join it.
-async fn init(manager: &Manager, mut control: ControlClient<Channel>) -> JoinClusterRequest {
+pub(super) async fn init(manager: &Manager, mut control: ControlClient<Channel>) -> JoinClusterRequest {
     let request = InitClusterRequest {
         listen_addr: "127.0.0.1:0".into(),
         ..InitClusterRequest::default()
@@ -69,4 +71,44 @@ async fn a_join_gives_a_lost_worker_only_the_address_of_its_own_manager() {
     assert_eq!(keychain.addresses().managers, before.managers);
     ours.close().await;
     theirs.close().await;
+}
+
+/// Makes a manager wait for an address that this host lacks. Its listener stays.
+fn lose_address(manager: &Manager) {
+    manager.keychain().set_address("203.0.113.77:2377").unwrap();
+    manager.keychain().renew_address().unwrap();
+    assert!(manager.keychain().address_problem().is_some());
+}
+
+async fn until_whole_cluster(manager: &Manager, wanted: bool) {
+    let deadline = Instant::now() + Duration::from_secs(30);
+    while manager.keychain().is_whole_cluster() != wanted {
+        assert!(Instant::now() < deadline, "it never became {wanted}");
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_manager_that_waits_for_its_address_counts_the_nodes_and_refuses_joins() {
+    let (manager, control, _manager) = host("manager").await;
+    let join = init(&manager, control).await;
+    let (worker, mut control, _worker) = host("worker").await;
+    lose_address(&manager);
+    until_whole_cluster(&manager, true).await;
+    let refusal = control.join_cluster(join.clone()).await.unwrap_err();
+    assert!(refusal.message().contains("waits for its address"), "{refusal}");
+
+    // The address is back, but no agent has looked, so the count goes on.
+    manager.keychain().set_address(&join.managers[0]).unwrap();
+    control.join_cluster(join.clone()).await.unwrap();
+    until_whole_cluster(&manager, false).await;
+
+    lose_address(&manager);
+    worker
+        .keychain()
+        .set_manager(manager.node_id(), "127.0.0.1:0")
+        .unwrap();
+    let refusal = control.join_cluster(join).await.unwrap_err();
+    assert!(refusal.message().contains("would stay down"), "{refusal}");
+    manager.close().await;
 }
