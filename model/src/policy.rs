@@ -3,7 +3,12 @@
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
+use ipnet::Ipv4Net;
+
 use crate::InvalidValue;
+
+/// The addresses of the links between a host and its dataplanes.
+pub const UPLINK_RANGE: Ipv4Net = Ipv4Net::new_assert(Ipv4Addr::new(169, 254, 64, 0), 18);
 
 /// The metadata services of clouds whose addresses are not link-local.
 const METADATA_ADDRESSES: [IpAddr; 8] = [

@@ -101,7 +101,10 @@ struct IgnoredDockerSettings {
 }
 
 impl IgnoredDockerSettings {
-    fn of_host() -> Self {
+    fn of_host(has_docker: bool) -> Self {
+        if !has_docker {
+            return Self::default();
+        }
         let (arguments, mut ignored) = (dockerd_arguments().unwrap_or_default(), Self::default());
         for (settings, _) in INSTALLATIONS {
             let settings = flag(&arguments, "--config-file").unwrap_or(settings);
@@ -402,21 +405,24 @@ pub fn may_have_docker() -> bool {
 /// Why the host's firewall rules, or Docker's settings, do not hold for the containers of rswarm.
 pub fn firewall_warning() -> Option<String> {
     let has_docker = may_have_docker();
-    let gaps = Some(host_report(has_docker).firewall_warning).filter(|warning| !warning.is_empty());
+    let rules = net::DockerUserRules::of_host(has_docker);
     // The rules hold until a reload, so deploys do not warn of this.
-    let need_own_jump = net::DockerUserRules::of_host(has_docker).need_own_jump;
-    let jump = need_own_jump.then(|| net::DockerUserRules::JUMP_WARNING.to_owned());
-    let warnings = Vec::from_iter(gaps.into_iter().chain(jump));
+    let jump = rules
+        .need_own_jump
+        .then(|| net::DockerUserRules::JUMP_WARNING.to_owned());
+    let settings = IgnoredDockerSettings::of_host(has_docker).gaps;
+    let warnings = Vec::from_iter(settings.into_iter().chain(rules.gap).chain(jump));
     (!warnings.is_empty()).then(|| warnings.join(". Also, "))
+}
+
+/// Why a port that Docker's settings close may be open here. Blocks.
+pub(crate) fn settings_warnings() -> BTreeSet<String> {
+    IgnoredDockerSettings::of_host(may_have_docker()).gaps
 }
 
 /// The part of a report that is the same for all projects: the host's firewall rules, and Docker's settings.
 pub(crate) fn host_report(has_docker: bool) -> proto::host::DockerProject {
-    let ignored = if has_docker {
-        IgnoredDockerSettings::of_host()
-    } else {
-        IgnoredDockerSettings::default()
-    };
+    let ignored = IgnoredDockerSettings::of_host(has_docker);
     let rules = net::DockerUserRules::of_host(has_docker);
     proto::host::DockerProject {
         firewall_warning: Vec::from_iter(ignored.gaps.into_iter().chain(rules.gap)).join(". Also, "),

@@ -35,6 +35,7 @@ pub use load::selection::{ServiceSelection, Start};
 pub use look::facts::last_source;
 pub use look::folder_facts::real_paths_of_rollback;
 pub use look::node_volumes::{cluster_volumes, list_volumes};
+pub use look::takeover::port_warnings;
 pub use manifest_removal::{ManifestRemoval, manifest_removal};
 pub use prepare::prepare;
 pub use send::image_commands::{NewerImages, PullOptions, build, chosen_services, pull};

@@ -118,6 +118,10 @@ fn a_saved_firewall_loads_and_leaves_no_copies_and_no_old_ports() {
     for part in [
         "tcp . 8080 : 80",
         "{ 2377 }",
+        // The copies for a downgrade.
+        "tcp . 8080 : 0.80.0.0",
+        "127.0.0.2 . tcp . 81 : 0.82.0.0",
+        "{ 9.73.0.0 }",
         "{ 7789 }",
         "127.0.0.2 . tcp . 81 : 82",
         "\"eth0\"",
@@ -202,8 +206,10 @@ fn advised_rules_end_their_warnings_and_can_be_saved() {
     for (script, need_own_jump) in [
         ("iptables -A DOCKER-USER -j RETURN", false),
         ("iptables -I DOCKER-USER -s 192.0.2.9 -j DROP", true),
-        ("iptables -P FORWARD DROP", false),
-        ("iptables -P FORWARD ACCEPT", true),
+        (
+            "iptables -P FORWARD DROP; iptables -A FORWARD -i eth0 -j ACCEPT",
+            true,
+        ),
         (DockerUserRules::JUMP_WARNING.split('`').nth(1).unwrap(), false),
     ] {
         host.run(script);
@@ -281,6 +287,27 @@ fn rules_that_block_or_miss_containers_are_named() {
             "iptables -A FORWARD -s 192.0.2.9 -j DROP".into(),
             "refuses 192.0.2.9/32 only after",
         ),
+        (
+            "iptables -N bans; iptables -A bans -s 192.0.2.9 -j DROP; iptables -A FORWARD -j bans".into(),
+            "that rule in bans",
+        ),
+        (
+            "iptables -N no; iptables -A no -j DROP; iptables -A FORWARD -s 192.0.2.9 -j no".into(),
+            "that rule in no",
+        ),
+        (
+            "iptables -A FORWARD ! -s 192.0.2.9 -j DROP".into(),
+            "some clients",
+        ),
+        (
+            "iptables -A FORWARD -p tcp --dport 80 -j DROP".into(),
+            "some clients",
+        ),
+        (
+            "iptables -A FORWARD -s 100.64.0.0/10 -o tailscale0 -j DROP".into(),
+            "",
+        ),
+        (user("-s 192.0.2.9") + "; iptables -A FORWARD -j DOCKER-USER", ""),
         (user("-o docker0"), "-o docker0"),
         (
             user("-s 172.18.0.0/16 -d 192.0.2.0/24"),

@@ -16,6 +16,7 @@ use super::{
     CONFIG, ContainerError, Entry, HostContainers, LiveNetwork, StoredContainer, launch, links, options,
     random_name, worker,
 };
+use crate::blocking::in_place;
 use crate::clock::now;
 use crate::container_labels::{ID_DIGITS, SHORT_ID};
 use crate::records;
@@ -225,6 +226,9 @@ impl HostContainers {
         }
         self.pin_namespaces(&mut config);
         let mut warnings = links::check(self, &config)?;
+        if config.publish_all || config.ports.iter().any(|port| port.host_ip.is_empty()) {
+            warnings.extend(in_place(crate::docker_folder::settings_warnings));
+        }
         place::mac(&config)?;
         place::interfaces(&place::memberships(&config))?;
         add_volumes_of_others(self, &mut config)?;

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use client::docker;
+use client::stack::port_warnings;
 use model::Timestamp;
 use model::object::{Object, Service};
 use model::spec::ServiceSpec;
@@ -223,6 +224,12 @@ pub(crate) async fn create(
     Ok(reply.id)
 }
 
+async fn warn_of_ports(client: &Client, new: &ServiceSpec, deployed: &[Arc<Service>]) {
+    for text in port_warnings(client, new, deployed).await {
+        render::warn(&text);
+    }
+}
+
 pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
     match command {
         Command::Create(args) => {
@@ -231,6 +238,7 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
             registry::prepare(client, &mut spec, None, resolve, args.spec.with_registry_auth).await?;
             let id = create(client, &spec, !resolve).await?;
             render::line(&id);
+            warn_of_ports(client, &spec, &[]).await;
             return wait_for_service(client, &id, None, &args.spec.wait).await;
         }
         Command::Update(args) => {
@@ -294,6 +302,7 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
                 .for_each(|w| render::progress(&format!("Warning: {w}")));
             args.budget.apply(client, &args.service).await?;
             render::line(&args.service);
+            warn_of_ports(client, &new, std::slice::from_ref(&old)).await;
             return wait_for_update(client, &args.service, &old, base, &args.spec.wait).await;
         }
         Command::Ls(args) => ls(client, &args).await?,

@@ -6,7 +6,7 @@ use std::ops::RangeInclusive;
 use ipnet::IpNet;
 use model::access::Rights;
 use model::object::{Object, Service, Volume};
-use model::policy::{Allowance, NO_STACK, Policy, PolicySetting as S};
+use model::policy::{Allowance, NO_STACK, Policy, PolicySetting as S, UPLINK_RANGE};
 use model::spec::{BackupSpec, Route};
 
 use crate::network::routes::sharing::is_within;
@@ -222,8 +222,10 @@ pub(super) fn spelled(setting: S, value: &str) -> Result<String, String> {
             Ok(host.to_ascii_lowercase() + path.trim_end_matches('/'))
         }
         S::MetadataAddress => match value.parse::<IpAddr>() {
-            Ok(IpAddr::V4(ip)) if matches!(ip.octets(), [169, 254, 64..=127, _] | [169, 254, 1, 1]) => {
-                Err("rswarm itself uses 169.254.1.1 and 169.254.64.0/18: write the address of a cloud's metadata service".into())
+            Ok(IpAddr::V4(ip)) if UPLINK_RANGE.contains(&ip) || ip.octets() == [169, 254, 1, 1] => {
+                Err(format!(
+                    "rswarm itself uses 169.254.1.1 and {UPLINK_RANGE}: write the address of a cloud's metadata service"
+                ))
             }
             Ok(address) if model::policy::is_metadata_address(address) => Ok(address.to_string()),
             Ok(_) | Err(_) => {

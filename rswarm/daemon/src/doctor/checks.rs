@@ -72,6 +72,20 @@ pub(super) enum DaemonFacts {
     Member(MemberFacts),
 }
 
+impl DaemonFacts {
+    /// The verdict if containers are not reached. `swarm upgrade` stops where the new program fails and the running one passes, so
+    /// beside a daemon that may be too old for these checks, they only warn.
+    pub(super) fn if_unreached(&self) -> Verdict {
+        match self {
+            Self::Locked
+            | Self::Member(MemberFacts {
+                has_trials: false, ..
+            }) => Verdict::Warning,
+            Self::Absent | Self::Forbidden | Self::Mute(_) | Self::Alone | Self::Member(_) => Verdict::Failed,
+        }
+    }
+}
+
 /// Facts about a daemon in a cluster.
 #[derive(Debug, Clone)]
 pub(super) struct MemberFacts {
@@ -320,7 +334,14 @@ fn network(facts: &Facts) -> Finding {
                 closed.join(", ")
             );
             let advice = "allow packets from and to the network interfaces rs-*, which opens all published ports, see \"Firewalls\" in the manual";
-            bad("network", Verdict::Warning, detail, advice)
+            // The rules are read, not tried, so they must not keep `swarm add` from a host.
+            let is_member = matches!(facts.daemon, DaemonFacts::Member(_));
+            let verdict = if is_member {
+                facts.daemon.if_unreached()
+            } else {
+                Verdict::Warning
+            };
+            bad("network", verdict, detail, advice)
         }
         Some(Err(why)) => {
             let advice = "see the check `modules` if it is listed; otherwise load the kernel modules nf_tables, nft_nat, nft_masq, veth and vxlan";
@@ -595,7 +616,11 @@ mod tests {
             ("network", Verdict::Failed, |f| {
                 f.network = Some(Err("make the table".into()))
             }),
+            ("network", Verdict::Failed, |f| {
+                f.network = Some(Ok(vec!["firewalld".into()]))
+            }),
             ("network", Verdict::Warning, |f| {
+                member(f).has_trials = false;
                 f.network = Some(Ok(vec!["FORWARD of table filter".into()]))
             }),
             ("AppArmor", Verdict::Warning, |f| {

@@ -1,5 +1,6 @@
 //! Judges what real packets and calls have shown about the network of a host. These functions are pure.
 
+use model::policy::UPLINK_RANGE;
 use net::{KernelOption, Loss, TriedPath};
 
 use super::checks::{DaemonFacts, Finding, NAMED_MAX, Verdict, bad, ok};
@@ -74,20 +75,15 @@ fn published(tried: &Result<(), String>, daemon: &DaemonFacts) -> Finding {
             "this host reaches a test port; not tried from outside",
         );
     };
-    // A failure would stop the upgrade of a cluster that serves its outside clients.
-    let verdict = match daemon {
-        DaemonFacts::Absent | DaemonFacts::Alone => Verdict::Failed,
-        DaemonFacts::Forbidden | DaemonFacts::Mute(_) | DaemonFacts::Locked | DaemonFacts::Member(_) => {
-            Verdict::Warning
-        }
-    };
     // The range has the links to all dataplanes. A rule cannot name the link: OUTPUT still sees the one from before the redirection.
-    let advice = "the host's firewall must let it connect to 169.254.64.0/18, and let the answers in. With iptables, as on Oracle \
-        Cloud, run `iptables -I OUTPUT -d 169.254.64.0/18 -j ACCEPT`, and add that rule to the saved ones";
-    bad("publishing", verdict, why, advice)
+    let advice = format!(
+        "the host's firewall must let it connect to {UPLINK_RANGE}, and let the answers in. With iptables, as on Oracle \
+        Cloud, run `iptables -I OUTPUT -d {UPLINK_RANGE} -j ACCEPT`, and add that rule to the saved ones"
+    );
+    bad("publishing", daemon.if_unreached(), why, advice)
 }
 
-/// One finding for each kind of loss. The cause may be on the other host, so none is a failure.
+/// One finding for each kind of loss. Paths are tried only beside a daemon whose own program fails at them too.
 fn overlay(paths: &[TriedPath]) -> Vec<Finding> {
     if !paths.is_empty() && paths.iter().all(|path| path.loss.is_none()) {
         let detail = "large packets and TCP reach each node whose tasks this host may contact";
@@ -133,7 +129,7 @@ fn overlay(paths: &[TriedPath]) -> Vec<Finding> {
         (count > 0).then(|| {
             bad(
                 "overlay",
-                Verdict::Warning,
+                Verdict::Failed,
                 format!("{what} {}", hosts.join(", ")),
                 advice,
             )
@@ -170,10 +166,10 @@ mod tests {
             }),
             (Verdict::Warning, "lo up", |t| t.lacks_loopback = true),
             (Verdict::Ok, "", |t| lose(t, None)),
-            (Verdict::Warning, "4789/udp", |t| lose(t, Some(Loss::All))),
-            (Verdict::Warning, "vpn.md", |t| lose(t, Some(Loss::All))),
-            (Verdict::Warning, "mtu", |t| lose(t, Some(Loss::Large))),
-            (Verdict::Warning, "ethtool", |t| lose(t, Some(Loss::Tcp))),
+            (Verdict::Failed, "4789/udp", |t| lose(t, Some(Loss::All))),
+            (Verdict::Failed, "vpn.md", |t| lose(t, Some(Loss::All))),
+            (Verdict::Failed, "mtu", |t| lose(t, Some(Loss::Large))),
+            (Verdict::Failed, "ethtool", |t| lose(t, Some(Loss::Tcp))),
         ];
         for (verdict, advice, set) in rows {
             let mut trials = Trials::default();

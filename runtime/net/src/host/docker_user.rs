@@ -173,7 +173,7 @@ pub struct DockerUserRules {
     pub exist: bool,
     /// Why some of them, or other rules of the host's firewall, do not hold for the containers of this host.
     pub gap: Option<String>,
-    /// Whether only our jump keeps clients out. A load of the operator's own file removes it.
+    /// Whether no jump but ours leads to them. A load of the operator's own file removes it.
     pub need_own_jump: bool,
 }
 
@@ -186,7 +186,7 @@ impl DockerUserRules {
         If it accepts, a port that DOCKER-USER closes with --dport or -d may be open";
 
     /// The advice for [`Self::need_own_jump`].
-    pub const JUMP_WARNING: &str = "only a rule of rswarm leads to DOCKER-USER, so loading a file of rules without it opens the published ports until the daemon restores it. \
+    pub const JUMP_WARNING: &str = "only a rule of rswarm leads to DOCKER-USER, so loading a file of rules without it may open the published ports until the daemon restores it. \
         Run `iptables -A FORWARD -j DOCKER-USER`, or the same with ip6tables, and put that rule into your file, after the bans in FORWARD. \
         Packets that this host routes then pass DOCKER-USER too";
 
@@ -231,7 +231,7 @@ impl DockerUserRules {
     fn read() -> io::Result<Self> {
         let mut tables = Socket::netfilter()?;
         let (mut exist, mut unmatched) = (false, BTreeSet::new());
-        let (mut others, mut need_own_jump) = ("", false);
+        let mut need_own_jump = false;
         let hooked = nft::chains(&mut tables)?;
         for family in Family::ALL.iter().map(|family| family.number()) {
             let has_chain = |name: &str| {
@@ -247,14 +247,7 @@ impl DockerUserRules {
                     .iter()
                     .filter_map(|rule| unmatched_part(&rule.matches, reached.contains(&rule.chain))),
             );
-            if decides && !reached.contains(DOCKER_USER) {
-                others = " Packets that this host routes pass it only after `iptables -A FORWARD -j DOCKER-USER`, or the same with ip6tables.";
-                let is_forward =
-                    |chain: &&Chain| chain.family == family && chain.table == TABLE && chain.name == FORWARD;
-                if let Some(forward) = hooked.iter().find(is_forward) {
-                    need_own_jump |= !owner_rules::refuses_the_rest(&mut tables, forward)?;
-                }
-            }
+            need_own_jump |= decides && !reached.contains(DOCKER_USER);
             if decides && has_chain(FORWARDED) && !has_chain(FORWARD) {
                 let gap = Some("no packet passes DOCKER-USER: run `iptables -A FORWARD -j DOCKER-USER`, or the same with ip6tables".into());
                 return Ok(Self {
@@ -270,6 +263,11 @@ impl DockerUserRules {
             }
             exist |= decides;
         }
+        let others = if need_own_jump {
+            " Packets that this host routes pass it only after `iptables -A FORWARD -j DOCKER-USER`, or the same with ip6tables."
+        } else {
+            ""
+        };
         let list = Vec::from_iter(unmatched).join(", ");
         let gap = (exist && !list.is_empty()).then(|| format!(
             "rswarm leads only the clients of published ports through DOCKER-USER, not what containers send, so its rules with {list:.500} match no container of rswarm.{others} \

@@ -17,6 +17,9 @@ use crate::sys::nft::{self, Batch};
 use crate::sysctl;
 use crate::tables::{FORWARDED, NOT_ROUTED, interface_name};
 
+/// How many names [`lasting_record`] keeps. Some programs give each of their links a new one.
+const LASTING_MAX: usize = 256;
+
 /// The kernel setting that makes a host forward packets.
 const fn setting(family: Family) -> &'static str {
     match family {
@@ -46,9 +49,8 @@ fn record(state_dir: &Path, family: Family) -> PathBuf {
     state_dir.join(format!("router-{}", family.name()))
 }
 
-/// Returns the path of the file that names the cards and tunnels whose limit outlasts a reboot, however late they appear.
-///
-/// A link that was always late is not among them. Its program may turn forwarding on, which leaves no trace once it is on.
+/// Returns the path of the file whose existence says that the host was no router before rswarm. It names the cards and tunnels that
+/// the host has had, so that they are limited before they appear.
 fn lasting_record(state_dir: &Path, family: Family) -> PathBuf {
     state_dir.join(format!("not-routed-{}", family.name()))
 }
@@ -83,8 +85,7 @@ fn recorded_interfaces(state_dir: &Path, family: Family) -> Result<BTreeSet<Stri
 }
 
 /// Turns on forwarding of packets on the host. If forwarding was off before, the host still forwards no packets between
-/// its present interfaces and those of [`lasting_record`]. This limit does not apply to other interfaces that are added
-/// later, such as bridges of other programs.
+/// its present interfaces.
 ///
 /// The calling thread must be in the host's namespace, and the host's nftables table must exist.
 pub(crate) fn enable(
@@ -93,51 +94,69 @@ pub(crate) fn enable(
     family: Family,
     state_dir: &Path,
 ) -> Result<(), NetError> {
-    let lasting_path = lasting_record(state_dir, family);
-    let has_no_limit = recorded_interfaces(state_dir, family).is_ok_and(|names| names.is_empty());
+    let path = record(state_dir, family);
+    // Only the first start sees the host as its owner has set it up. Later, a VPN server may rely on our forwarding.
+    let is_first = matches!(path.try_exists(), Ok(false));
     if is_on(family) {
-        if has_no_limit {
+        if is_first {
             // The host is a router. After a failure, the next repair tries again.
-            let _ = fs::remove_file(&lasting_path);
+            let _ = fs::write(&path, "");
         }
         return restrict(tables, uplink, family, state_dir);
     }
-    let present = interfaces();
-    let mut lasting: BTreeSet<String> = read(&lasting_path)?
-        .split_whitespace()
-        .map(str::to_owned)
-        .collect();
-    // If forwarding goes off again within a boot, links that were routed until then are present too.
-    if has_no_limit {
-        let links = Socket::route().and_then(|mut socket| link::cards_and_tunnels(&mut socket));
-        let links = links.map_err(failed_to("list the links of the host"))?;
-        lasting.extend(links.into_iter().filter(|name| present.contains(name)));
-        write(&lasting_path, lasting.iter().cloned())?;
+    if is_first {
+        write(&lasting_record(state_dir, family), std::iter::empty())?;
     }
-    write(
-        &record(state_dir, family),
-        std::iter::once(boot_id()).chain(&present | &lasting),
-    )?;
+    write(&path, std::iter::once(boot_id()).chain(interfaces()))?;
     restrict(tables, uplink, family, state_dir)?;
     sysctl::set(family, setting(family), "1")
 }
 
-/// Makes the host's table drop the packets between exactly the recorded interfaces. A saved firewall may have brought others.
+/// The cards and tunnels of the host. Bridges are left to the programs that made them.
+fn cards_and_tunnels() -> io::Result<BTreeSet<String>> {
+    let links = BTreeSet::from_iter(link::cards_and_tunnels(&mut Socket::route()?)?);
+    Ok(&links & &interfaces())
+}
+
+/// The interfaces of this boot's record, and all cards and tunnels if the host was no router. Notes new ones in [`lasting_record`].
+fn limited_interfaces(state_dir: &Path, family: Family) -> Result<BTreeSet<String>, NetError> {
+    let (recorded, path) = (
+        recorded_interfaces(state_dir, family)?,
+        lasting_record(state_dir, family),
+    );
+    if recorded.is_empty() || matches!(path.try_exists(), Ok(false)) {
+        return Ok(recorded);
+    }
+    let known: BTreeSet<String> = read(&path)?.split_whitespace().map(str::to_owned).collect();
+    let present = cards_and_tunnels().map_err(failed_to("list the links of the host"))?;
+    if !present.is_subset(&known) {
+        let names = present.iter().chain(known.difference(&present));
+        // A full disk must not lift the limit.
+        let _ = write(&path, names.take(LASTING_MAX).cloned());
+    }
+    Ok(recorded.into_iter().chain(known).chain(present).collect())
+}
+
+/// Makes the host's table drop the packets between exactly the [`limited_interfaces`]. A saved firewall may have brought others.
 pub(crate) fn restrict(
     tables: &mut Socket,
     uplink: &Uplink,
     family: Family,
     state_dir: &Path,
 ) -> Result<(), NetError> {
-    // While the record cannot be read, the set stays as it is. Published ports must not depend on the disk.
-    let Ok(recorded) = recorded_interfaces(state_dir, family) else {
-        return Ok(());
-    };
+    // While a record cannot be read, the set loses nothing. Published ports must not depend on the disk.
+    let limited = limited_interfaces(state_dir, family);
+    let is_complete = limited.is_ok();
+    let recorded = limited
+        .or_else(|_| recorded_interfaces(state_dir, family))
+        .unwrap_or_default();
     let wanted: BTreeSet<_> = recorded.iter().map(|name| (interface_name(name), None)).collect();
     let changed = nft::elements(tables, family, &uplink.table, NOT_ROUTED).and_then(|found| {
         let found = BTreeSet::from_iter(found);
         let mut batch = Batch::new(family, &uplink.table);
-        batch.remove(NOT_ROUTED, &Vec::from_iter(&found - &wanted));
+        if is_complete {
+            batch.remove(NOT_ROUTED, &Vec::from_iter(&found - &wanted));
+        }
         batch.add(NOT_ROUTED, &Vec::from_iter(&wanted - &found));
         batch.commit(tables)
     });
@@ -182,8 +201,8 @@ impl RefusedForwarding {
                 let advice = advice.clone();
                 all.push(Self { detail, advice });
             }
-            let (mut late, foreign) = (link::cards_and_tunnels(&mut Socket::route()?)?, interfaces());
-            late.retain(|name| foreign.contains(name) && !limited.contains(&(interface_name(name), None)));
+            let mut late = Vec::from_iter(cards_and_tunnels()?);
+            late.retain(|name| !limited.contains(&(interface_name(name), None)));
             if !late.is_empty() {
                 let late = late.join(" ");
                 let detail = format!(
@@ -191,7 +210,7 @@ impl RefusedForwarding {
                      this host to and from there, unless your firewall drops them"
                 );
                 let advice = format!(
-                    "{advice}. If not, run `printf '\\n%s' {late} | tee -a {path} {}`, which holds from the next minute on",
+                    "{advice}. If not, run `touch {}`, which holds from the next minute on",
                     lasting_record(state_dir, family).display()
                 );
                 all.push(Self { detail, advice });
@@ -205,7 +224,7 @@ impl RefusedForwarding {
 /// forwarding.
 pub(crate) fn restore(state_dir: &Path, families: &[Family]) -> Result<(), NetError> {
     for family in families {
-        let before = recorded_interfaces(state_dir, *family)?;
+        let before = limited_interfaces(state_dir, *family)?;
         if !before.is_empty() && interfaces().is_subset(&before) && !has_other_dataplane() {
             sysctl::set(*family, setting(*family), "0")?;
         }
@@ -229,7 +248,7 @@ mod tests {
     use crate::{Dataplane, DataplaneConfig, Encryption, Steering, TestLan, inside};
 
     #[test]
-    fn a_link_that_was_limited_stays_so_when_it_is_late_at_a_boot() {
+    fn late_links_are_limited_if_the_host_was_no_router() {
         let dir = tempfile::tempdir().unwrap();
         let mut lan = TestLan::make(&dir.path().join("lan")).unwrap();
         lan.add(1).unwrap();
@@ -260,14 +279,20 @@ mod tests {
                 std::fs::write(super::record(&state, super::Family::V4), "another boot").unwrap();
                 run(&format!("echo {forwards} >/proc/sys/net/ipv4/ip_forward"));
                 runtime.block_on(plane.repair()).unwrap();
-                let limited = super::recorded_interfaces(&state, super::Family::V4).unwrap();
+                let limited = super::limited_interfaces(&state, super::Family::V4).unwrap();
                 ["vpn", "virbr0", "hub"].map(|name| limited.contains(name))
             };
             run("ip link add hub up type veth peer name spoke");
             runtime.block_on(plane.repair()).unwrap();
             run("ip link del vpn; ip link del virbr0; ip link del hub");
-            assert_eq!([boot(0), boot(0)], [[true, false, false]; 2]);
-            assert_eq!([boot(1), boot(0)], [[false; 3]; 2], "a router forgets the limit");
+            assert_eq!(boot(0), [true, false, true]);
+            assert_eq!(boot(1), [false; 3], "the owner has turned forwarding on");
+            assert_eq!(boot(0), [true, false, true]);
+            std::fs::remove_file(super::lasting_record(&state, super::Family::V4)).unwrap();
+            boot(0);
+            run("ip link add hub up type veth peer name spoke");
+            let limited = super::limited_interfaces(&state, super::Family::V4).unwrap();
+            assert!(!limited.contains("hub"), "an upgrade cuts off no VPN server");
             runtime.block_on(plane.destroy()).unwrap();
         };
         inside(&lan.namespace(1), check).unwrap();

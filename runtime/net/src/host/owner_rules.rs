@@ -65,15 +65,47 @@ pub(super) fn last_leading_ban(rules: &[FoundRule]) -> Option<&FoundRule> {
     leading.filter(is_ban).last()
 }
 
-/// A ban behind our accepts.
-fn ban_gap(rules: &[FoundRule]) -> Option<String> {
+/// A refusal behind our accepts that depends on the client's address or on the port, in the rule itself or in a jump that leads to it.
+fn ban_gap(tables: &mut Socket, base: &Chain, user_chain: &str) -> io::Result<Option<String>> {
     let is_our_accept =
         |rule: &FoundRule| rule.comment.starts_with(COMMENT_PREFIX) && rule.jumps_to().is_none();
-    let mut behind = rules.iter().skip_while(|rule| !is_our_accept(rule));
-    let source = behind.find_map(|rule| banned(&rule.matches))?;
-    Some(format!(
-        "refuses {source} only after rswarm has accepted the clients of published ports. Move that rule to the top of the chain"
-    ))
+    // Clients pass these chains before our accepts.
+    let passed = nft::rules_from(tables, base.family, &base.table, user_chain)?;
+    let passed: BTreeSet<_> = passed.into_iter().map(|rule| rule.chain).collect();
+    let rules = nft::rules(tables, base.family, &base.table, &base.name)?;
+    let behind: Vec<_> = rules
+        .into_iter()
+        .skip_while(|rule| !is_our_accept(rule))
+        .collect();
+    let (mut open, mut seen) = (vec![(behind, false)], BTreeSet::new());
+    while let Some((rules, is_picked)) = open.pop() {
+        for rule in rules.iter().filter(|rule| is_for_clients(&rule.matches)) {
+            let is_picked = is_picked || rule.matches.source_tests > 0 || !rule.matches.ports.is_empty();
+            if is_picked && rule.matches.verdict == Verdict::Refuse {
+                let whom = rule
+                    .matches
+                    .source
+                    .map_or_else(|| "some clients".to_owned(), |source| source.to_string());
+                return Ok(Some(format!(
+                    "refuses {whom} only after rswarm has accepted the clients of published ports. If that rule in {:.50} is meant for them, move it into {user_chain} of iptables",
+                    rule.chain
+                )));
+            }
+            if let Some(next) = rule.jumps_to()
+                && !passed.contains(next)
+                && seen.insert((next.to_owned(), is_picked))
+            {
+                open.push((nft::rules(tables, base.family, &base.table, next)?, is_picked));
+            }
+        }
+    }
+    Ok(None)
+}
+
+/// Whether the links and addresses of a rule may be those of a client of a published port.
+fn is_for_clients(rule: &RuleMatches) -> bool {
+    let is_outgoing = names_our_link(&rule.inputs) || docker_source(rule).is_some();
+    !is_outgoing && (names_our_link(&rule.outputs) || rule.outputs.is_empty() && rule.destination.is_none())
 }
 
 /// Describes the rules that miss our containers, each with its remedy. `shared` is the table and the forward chain of iptables,
@@ -105,10 +137,7 @@ pub(super) fn gaps(shared: (&str, &str), user_chain: &str, has_docker: bool) -> 
             note(name, input_gap(&rules));
             continue;
         }
-        note(
-            &chain.name,
-            ban_gap(&nft::rules(tables, family, table, &chain.name)?),
-        );
+        note(&chain.name, ban_gap(tables, chain, user_chain)?);
         // At the priorities of our two chains, the order depends on which was made first.
         let distance = chain.priority.saturating_abs();
         let shows_targets = has_view && distance <= docker_view::REACH;
@@ -263,11 +292,7 @@ fn outgoing_gap(rules: &[RuleMatches]) -> Option<String> {
 
 /// A rule for a port that the packets of its clients do not have in this chain.
 fn port_gap(rules: &[RuleMatches], hidden: &[(u16, u16)]) -> Option<String> {
-    let for_clients = rules.iter().filter(|rule| {
-        let is_outgoing = names_our_link(&rule.inputs) || docker_source(rule).is_some();
-        !is_outgoing
-            && (names_our_link(&rule.outputs) || rule.outputs.is_empty() && rule.destination.is_none())
-    });
+    let for_clients = rules.iter().filter(|rule| is_for_clients(rule));
     let mut ports = for_clients.flat_map(|rule| &rule.ports);
     let (port, published) = ports.find_map(|port| hidden.iter().find(|(hidden, _)| hidden == port))?;
     // With a set of protocols, nft 1.0.6 saves the port in a form that it cannot load.

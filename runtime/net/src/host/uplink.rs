@@ -78,7 +78,7 @@ impl Uplink {
     /// The addresses of the host's end and of the dataplane's end.
     pub(crate) fn addresses(&self, family: Family) -> (IpAddr, IpAddr) {
         match family {
-            // One of 64 × 63 link-local /30 subnets. 169.254.1.0 is kept free for the gateway of containers.
+            // One of 64 × 63 /30 subnets of `model::policy::UPLINK_RANGE`. 169.254.1.0 is kept free for the gateway of containers.
             Family::V4 => {
                 let third = u8::try_from(64 + self.hash % 64).unwrap_or(64);
                 let fourth = u8::try_from((self.hash >> 8) % 63 * 4).unwrap_or(0);

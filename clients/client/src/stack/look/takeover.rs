@@ -1,9 +1,11 @@
 //! Looks for what Compose itself has of a project on the hosts. The managers know no single containers.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use model::compose_names::PROJECT_LABEL;
+use model::object::Service;
 use model::spec::{Life, STACK_LABEL, ServiceSpec};
 use proto::control::Filter;
 use proto::host::{InspectDockerRequest, ListContainersRequest, ListVolumesRequest};
@@ -12,6 +14,7 @@ use tonic::{Code, Status};
 
 use crate::calls::{ANSWER_LIMIT, CallError, Client};
 use crate::stack::decide::docker_data::{DockerAnswer, left_in_docker};
+use crate::stack::decide::open_ports::NewPorts;
 use crate::stack::decide::takeover::{data_places, second_writer};
 use crate::stack::decide::view::{ComposeAnswer, ComposeObjects};
 
@@ -19,6 +22,20 @@ use crate::stack::decide::view::{ComposeAnswer, ComposeObjects};
 pub(super) const COMPARISON_LIMIT: Duration = Duration::from_secs(1800);
 /// The same for a start. It gives only a warning, and the service is down meanwhile.
 const START_COMPARISON_LIMIT: Duration = Duration::from_secs(5);
+
+/// The warnings that a deploy gives for the ports and routes that `new` adds to the `deployed` services.
+pub async fn port_warnings<E: CallError>(
+    client: &Client<E>,
+    new: &ServiceSpec,
+    deployed: &[Arc<Service>],
+) -> Vec<String> {
+    let opened = NewPorts::of(std::slice::from_ref(new), deployed);
+    if opened.is_empty() {
+        return Vec::new();
+    }
+    // A caller may have the right to change a service, but not to list nodes.
+    opened.warnings(&ask_hosts(client, "", &[], None).await.unwrap_or_default())
+}
 
 /// The answer of each host. Hosts of earlier releases are left out. So is each silent host but
 /// the called one, because a lost node must not stop all deploys. A host with copies then gets the `comparison` time to look for changes

@@ -384,6 +384,8 @@ pub(crate) struct RuleMatches {
     pub(crate) outputs: Vec<String>,
     pub(crate) source: Option<IpNet>,
     pub(crate) destination: Option<IpNet>,
+    /// How often it looks at the source address in any way, also negated, or by a range or a set.
+    pub(crate) source_tests: usize,
     /// Destination ports.
     pub(crate) ports: Vec<u16>,
     /// The sets that have further interfaces or ports.
@@ -439,6 +441,7 @@ impl RuleMatches {
                         Some((libc::NFT_PAYLOAD_TRANSPORT_HEADER, 2)) => Some(Field::Port),
                         _ => None,
                     };
+                    found.source_tests += usize::from(matches!(field, Some(Field::Source(_))));
                 }
                 "bitwise" => {
                     let mask = bytes(NFTA_BITWISE_MASK);
@@ -508,6 +511,7 @@ impl RuleMatches {
         self.has_condition |= name != "comment";
         match (name, info) {
             ("conntrack", _) => self.has_conntrack_match = true,
+            ("set" | "iprange" | "recent" | "geoip", _) => self.source_tests += 1,
             ("comment", _) => self.comment = Some(c_text(info)),
             ("tcp" | "udp", _) if port(2) == port(3) && is_plain(if name == "tcp" { 11 } else { 8 }) => {
                 self.ports.extend(port(2));

@@ -11,6 +11,7 @@ use super::{
 };
 use crate::overlay_path::OverlayPath;
 use crate::sys::netlink::{APPEND, MESSAGE_HEADER, find};
+use crate::tables::sets::FORMER_SETS;
 use rule::Rule;
 
 /// The type of a value. It decides how constants are printed.
@@ -98,6 +99,7 @@ impl Batch {
                 other => panic!("the listing does not know messages of type {other}"),
             }
         }
+        sets.retain(|set| !FORMER_SETS.contains(&set.name.as_str()));
         let sets = sets.iter().map(|set| set.print(family));
         let blocks: Vec<String> = sets.chain(chains.iter().map(Chain::print)).collect();
         format!("table {family} {} {{\n{}}}\n", self.table, blocks.join("\n"))
