@@ -26,6 +26,9 @@ pub use crate::env_file::parse_env_file;
 /// Most ports in one range.
 const RANGE_MAX: usize = 4_096;
 
+/// The timeout of a route that replaces a router of Traefik, which has none.
+pub(crate) const TRAEFIK_TIMEOUT: &str = "1h";
+
 /// Splits an option such as `type=bind,ro` into names and values. A name without a value has the value `true`.
 pub fn fields(text: &str) -> Vec<(String, String)> {
     let pair = |field: &String| match field.split_once('=') {
@@ -122,7 +125,7 @@ pub fn parse_ports(text: &str) -> Result<Vec<PortSpec>, InvalidValue> {
     };
     if targets.len().max(publisheds.len()) > RANGE_MAX {
         return Err(InvalidValue(format!(
-            "{text}: a range has at most {RANGE_MAX} ports"
+            "{text}: a range has at most {RANGE_MAX} ports, and so has a service: for more, use the network of the host (`network_mode: host`, or --network host)"
         )));
     }
     if let [target] = targets[..] {

@@ -21,9 +21,8 @@ pub fn decode(mut bytes: Vec<u8>) -> Result<String, EncodingError> {
         [1..=255, 0, ..] => (u16::from_le_bytes, 0),
         [0, 1..=255, ..] => (u16::from_be_bytes, 0),
         _ => {
-            if bytes.starts_with("\u{feff}".as_bytes()) {
-                bytes.drain(..3);
-            }
+            let marks = bytes.len() - model::bom::strip(bytes.as_slice()).len();
+            bytes.drain(..marks);
             return String::from_utf8(bytes).map_err(|_| EncodingError);
         }
     };
@@ -35,9 +34,25 @@ pub fn decode(mut bytes: Vec<u8>) -> Result<String, EncodingError> {
     String::from_utf16(&words).map_err(|_| EncodingError)
 }
 
+/// The text of an env file. As in Compose, each byte that is no UTF-8 becomes U+FFFD, so a password keeps the value that it had there.
+///
+/// # Errors
+/// The file is not a text.
+pub fn decode_env(bytes: Vec<u8>) -> Result<String, EncodingError> {
+    if bytes.contains(&0) || matches!(bytes[..], [0xff, 0xfe, ..] | [0xfe, 0xff, ..]) {
+        return decode(bytes);
+    }
+    let mut text = String::new();
+    for chunk in model::bom::strip(bytes.as_slice()).utf8_chunks() {
+        text.push_str(chunk.valid());
+        text.extend(chunk.invalid().iter().map(|_| char::REPLACEMENT_CHARACTER));
+    }
+    Ok(text)
+}
+
 #[cfg(test)]
 mod tests {
-    use super::decode;
+    use super::{decode, decode_env};
 
     #[test]
     fn a_text_is_equal_in_all_supported_encodings() {
@@ -67,5 +82,15 @@ mod tests {
         ] {
             assert!(decode(wrong.to_vec()).is_err(), "{wrong:?}");
         }
+    }
+
+    #[test]
+    fn an_env_file_in_windows_1252_has_the_values_that_compose_gives() {
+        let text = decode_env(b"A=gr\xf6\xdfe\r\nB='\xc3\xb6' # f\xfcr\n".to_vec());
+        assert_eq!(
+            text.as_deref(),
+            Ok("A=gr\u{fffd}\u{fffd}e\r\nB='ö' # f\u{fffd}r\n")
+        );
+        assert!(decode_env(b"A=\xf6\0".to_vec()).is_err());
     }
 }

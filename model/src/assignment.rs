@@ -187,6 +187,8 @@ pub struct ServiceAccess {
     pub declared_ports: BTreeSet<u16>,
     /// For each running task without a check, the declared ports on which it has not listened. Most tasks have no entry.
     pub closed_ports: BTreeMap<TaskId, BTreeSet<u16>>,
+    /// The open ports of healthy tasks that only wait for another port. A route without a ready task may use them.
+    pub open_ports: BTreeMap<TaskId, BTreeSet<TaskPort>>,
     /// How nodes check the ports of the routes; absent: they do not.
     pub port_check: Option<PortCheck>,
     /// The routes whose requests still go to another service, or through a route of an earlier kind.
@@ -201,6 +203,10 @@ pub struct ServiceAccess {
     pub metadata_addresses: Vec<IpAddr>,
     /// The names of the service inside its stack, and the ports of its virtual address.
     pub discovery: crate::spec::Discovery,
+    /// The names that Compose gives to the containers, without their numbers, such as `shop-db`.
+    pub container_stems: Vec<String>,
+    /// The paths from which one node renews the copied files of its tasks.
+    pub copy_renewal: Option<Arc<crate::object::CopyRenewal>>,
     /// Virtual addresses of the names with `own_address`.
     pub name_vips: Vec<crate::object::NameVip>,
     /// The tasks that must not start yet, in ascending order; empty unless a name leads to all other tasks.

@@ -177,6 +177,26 @@ impl Level {
     pub const HOST_ROUTES: Self = Self(8);
     /// Lowest level at which a policy opens a metadata service. An older agent would keep it closed.
     pub const METADATA_GRANTS: Self = Self(8);
+    /// A service may have more than 32 dependencies, and a container more than 15 MiB of secrets and configs.
+    pub const LARGE_SERVICES: Self = Self(8);
+    /// The source of a stack names the data in Docker that its user has declined.
+    pub const DECLINED_DATA: Self = Self(8);
+    /// Lowest level at which projects share networks, and keep ranges and earlier addresses. An older manager would ignore them.
+    pub const PROJECT_NETWORKS: Self = Self(8);
+    /// Lowest level at which a spec knows what its client has left out, a task takes a new placement, and a replaced config can be
+    /// removed during the rollout. An older manager would lose the first.
+    pub const DOCKER_MODEL: Self = Self(8);
+    /// Lowest level with handovers of published ports, and of a path below another stack's route. An older agent would apply the
+    /// rules of one stack to the tasks of another.
+    pub const WIDER_HANDOVERS: Self = Self(8);
+    /// A stopped service holds no port. An older leader would start it beside the service that has taken one.
+    pub const FREED_PORTS: Self = Self(8);
+    /// The container of a project keeps its files when an update changes only its networks. An older leader would drop them.
+    pub const RECONNECTS: Self = Self(8);
+    /// Lowest level at which a Compose project has a home. An older manager would lose it.
+    pub const PROJECT_HOMES: Self = Self(8);
+    /// Lowest level at which a service records the paths from which a node renews its copied files. An older manager would lose them.
+    pub const NAMED_COPIES: Self = Self(8);
     /// The highest level that this build knows. The lower ones are released, and therefore closed.
     pub const OURS: Self = Self(8);
 

@@ -167,7 +167,7 @@ macro_rules! classify_oneof {
 }
 
 classify! {
-    types::ServiceSpec { name, labels, task, mode, update, rollback, endpoint, autoscale, rebalance_on_join, schedule, routes, logins, allow_from, discovery, slots, is_confined, renews_image, exposed_ports }
+    types::ServiceSpec { name, labels, task, mode, update, rollback, endpoint, autoscale, rebalance_on_join, schedule, routes, logins, allow_from, discovery, slots, is_confined, renews_image, unsent, exposed_ports }
     types::Discovery { namespace, names, reach, allow_stacks }
     types::DiscoveryName { name, mode, task_names, slot, own_address, ports }
     types::DiscoveryPort { name, protocol, port, target }
@@ -247,12 +247,12 @@ classify! {
     types::Service {
         id, meta, spec, spec_version, previous_spec, update, ports, vips, name_vips, status, previous_version, made, history, scaled,
         repeated_version, owner, job, tally, is_asleep, is_stopped, started_at_ms, oldest_revision, route_handovers, earlier_authorities, login_moves,
-        restart_version, stop_timeout, is_health_rule_known, unbudgeted_version, has_added_replicas, shared_ports
+        restart_version, stop_timeout, is_health_rule_known, unbudgeted_version, has_added_replicas, shared_ports, named_copies: nothing
     }
     types::StopTimeout { grace_ns, spec_version }
     types::NameVip { name, network, ip }
     types::LoginMove { is_of_route, name, url, earlier_url, earlier_service, earlier_headers, has_failed }
-    types::RouteHandover { earlier_service, route, is_switched, until_ms, is_whole }
+    types::RouteHandover { earlier_service, route, is_switched, until_ms, is_whole, is_withheld }
     types::EarlierAuthority { version, successor }
     types::Scaled { at_ms, from, to, why }
     types::Revision { number, spec, made }
@@ -283,7 +283,7 @@ classify! {
     types::Secret { id, meta, spec, owner, is_earlier }
     types::Config { id, meta, spec, owner, is_earlier }
     types::DeployRecord { revision, index, kind, result, stage, started_at_ms, ended_at_ms, cause, author: nothing, awaited, blamed, back_to, leaves_faults, is_atomic, may_go_back, time_limit_ns, way_back }
-    types::Stack { id, meta, name, oldest, results, history: nothing, pruned, steps: nothing, passed_hooks, manual_files }
+    types::Stack { id, meta, name, oldest, results, history: nothing, pruned, steps: nothing, passed_hooks, home, manual_files }
     types::Certificate {
         id, meta, name, issued: nothing, order: nothing, dns_value: nothing, method, failure: nothing, is_renewal_requested,
         unused_since_ms, spares: nothing

@@ -39,6 +39,7 @@ pub(crate) use self::error::VolumeError;
 pub(crate) use self::handover::label_of;
 pub use self::home::volumes_with_data;
 pub(crate) use self::import::IMPORT_FOLDER;
+pub(crate) use self::unwritten::mark_of_files;
 use crate::blocking::in_place;
 use crate::clock::ClusterTime;
 use crate::file_servers::{FileServers, LONG_PATIENCE};
@@ -371,6 +372,9 @@ impl Volumes {
         (FileServers::of_host().check_tree(&self.root.join(name), LONG_PATIENCE))
             .map_err(io::Error::other)?;
         self.note_removal(name)?;
+        if let Err(error) = self.remember_import(name) {
+            tracing::warn!(volume = name, %error, "cannot note that a removed volume came from Docker");
+        }
         if !driver.is_empty() {
             judge(
                 self.drivers

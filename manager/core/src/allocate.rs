@@ -5,22 +5,24 @@ mod address;
 mod endpoint;
 mod port;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use model::object::{Network, Task};
-use model::spec::{EndpointMode, Family, PortSpec, PublishMode, ServiceSpec};
+use model::object::{Network, Object, Task};
+use model::spec::{EndpointMode, Family, PortSpec, PublishMode, STACK_LABEL, ServiceSpec};
 use model::task_state::TaskState;
-use model::{NetworkId, TaskId, Timestamp};
+use model::{NetworkId, TaskId, Timestamp, check};
 
 pub(crate) use address::{
     free_subnet, free_vni, held_within, hidden_routes, hosts_within, is_unavoidable, overlaps,
 };
-pub(crate) use endpoint::{EndpointError, check_not_lent, check_unused, endpoint};
+pub(crate) use endpoint::{
+    EndpointError, check_ports_free, check_unused, endpoint, is_published, port_rivals,
+};
 pub(crate) use port::{free_port, ports_on};
 
-use self::address::{Search, free_address};
+use self::address::{Search, free_address, is_in_range};
 use crate::state::{Scratch, State};
 
 /// Gives new tasks their addresses. If no address is free, the task stays New, and its status and `report` contain the
@@ -33,6 +35,7 @@ pub(crate) fn allocate(
 ) {
     // The search through a full network takes long, and no address becomes free during this loop.
     let mut refused: BTreeMap<Vec<NetworkId>, String> = BTreeMap::new();
+    let mut awaited = None;
     for task in open.iter_mut().filter(|t| t.status.state == TaskState::New) {
         if !scratch.has_room(task.service) {
             continue;
@@ -40,7 +43,8 @@ pub(crate) fn allocate(
         let host_ports = host_ports(scratch, task);
         let networks = networks_of(scratch, task);
         let known = refused.get(&networks).cloned();
-        match known.map_or_else(|| addresses(scratch, &networks, task), Err) {
+        let spared = &*awaited.get_or_insert_with(|| awaited_vips(scratch));
+        match known.map_or_else(|| addresses(scratch, &networks, task, spared), Err) {
             Ok(addresses) => {
                 *task = scratch.change_task(task, |t| {
                     t.addresses = addresses;
@@ -72,13 +76,18 @@ fn networks_of(state: &State, task: &Task) -> Vec<NetworkId> {
     }
 }
 
-fn addresses(state: &State, networks: &[NetworkId], task: &Task) -> Result<Vec<(NetworkId, IpAddr)>, String> {
+fn addresses(
+    state: &State,
+    networks: &[NetworkId],
+    task: &Task,
+    awaited: &AwaitedVips,
+) -> Result<Vec<(NetworkId, IpAddr)>, String> {
     let search = Search::Inner(task.id.0);
     let mut given = Vec::new();
     for id in networks {
         let network = (state.network(*id)).ok_or_else(|| format!("network {id} does not exist any more"))?;
         for family in network.spec.families() {
-            let address = free_address(state, network, *family, search, &[]).ok_or_else(|| {
+            let address = new_address(state, network, *family, search, &[], awaited).ok_or_else(|| {
                 format!(
                     "network {} has {} left: remove tasks, or add a subnet (rswarm network update --subnet-add)",
                     network.spec.name,
@@ -89,6 +98,41 @@ fn addresses(state: &State, networks: &[NetworkId], task: &Task) -> Result<Vec<(
         }
     }
     Ok(given)
+}
+
+/// The virtual addresses to which removed services may return, by network.
+type AwaitedVips = BTreeMap<NetworkId, BTreeSet<IpAddr>>;
+
+fn awaited_vips(state: &State) -> AwaitedVips {
+    let mut all = AwaitedVips::new();
+    let revisions = state.stacks().flat_map(|stack| &stack.history);
+    for object in revisions.flat_map(|revision| &revision.before) {
+        let Object::Service(old) = object else { continue };
+        for (network, address) in &old.endpoint.vips {
+            if state.service(old.id).is_none() {
+                all.entry(*network).or_default().insert(*address);
+            }
+        }
+    }
+    all
+}
+
+/// As [`free_address`], but awaited addresses are the last of their range: a proxy may still send requests there.
+fn new_address(
+    state: &State,
+    network: &Network,
+    family: Family,
+    search: Search,
+    promised: &[IpAddr],
+    awaited: &AwaitedVips,
+) -> Option<IpAddr> {
+    let other = awaited.get(&network.id).and_then(|own| {
+        let spared = Vec::from_iter(own.iter().chain(promised).copied());
+        free_address(state, network, family, search, &spared)
+    });
+    other
+        .filter(|address| is_in_range(network, *address))
+        .or_else(|| free_address(state, network, family, search, promised))
 }
 
 /// The end of an error text about a network without free addresses.
@@ -142,7 +186,10 @@ pub(crate) fn vips(
             let fits = |a: IpAddr| Family::of(a) == family && asked.is_none_or(|asked| asked == a);
             let kept = have.iter().find(|(n, a)| *n == attachment.network && fits(*a));
             let new = || match state.network(attachment.network) {
-                Some(network) => vip(state, network, family, asked, seed),
+                Some(network) => {
+                    let wanted = asked.or_else(|| earlier_vip(state, spec, network, family));
+                    vip(state, network, family, wanted, seed)
+                }
                 None => Ok(None),
             };
             let address = kept.map_or_else(new, |(_, address)| Ok(Some(*address)))?;
@@ -150,6 +197,23 @@ pub(crate) fn vips(
         }
     }
     Ok(vips)
+}
+
+/// The virtual address that a service had last, if it is still free. A proxy may have looked it up only once.
+fn earlier_vip(state: &Scratch, spec: &ServiceSpec, network: &Network, family: Family) -> Option<IpAddr> {
+    let history = &state.stack(spec.labels.get(STACK_LABEL)?)?.history;
+    // A network that was made again has another id, so the subnet tells which address is meant.
+    let fits = |address: &IpAddr| {
+        Family::of(*address) == family
+            && check::can_be_given(&network.subnets, *address)
+            && is_in_range(network, *address)
+    };
+    let objects = history.iter().rev().flat_map(|revision| &revision.before);
+    let last = objects.filter(|old| old.name() == spec.name).find_map(|old| {
+        let Object::Service(old) = old else { return None };
+        old.endpoint.vips.iter().map(|(_, address)| *address).find(fits)
+    })?;
+    (!state.address_in_use(network.id, last) && !state.fixed_addresses.contains(&last)).then_some(last)
 }
 
 /// A new virtual address of a service in a network: the requested address, or any free one. Returns `None` if the
@@ -165,12 +229,13 @@ fn vip(
     let has = network.spec.families().contains(&family);
     match asked {
         None if !has => Ok(None),
-        None => match free_address(
+        None => match new_address(
             state,
             network,
             family,
             Search::Inner(seed),
             &state.fixed_addresses,
+            &awaited_vips(state),
         ) {
             Some(address) => Ok(Some(address)),
             None => Err(VipError::Full {

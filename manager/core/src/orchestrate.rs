@@ -1,6 +1,7 @@
 //! Creates, replaces and ends the tasks of each service until they match its spec, and drives rollouts.
 
 mod begun;
+pub(crate) mod copied_mounts;
 mod deadlines;
 pub mod dependencies;
 pub(crate) mod even_out;
@@ -9,6 +10,7 @@ mod kept_files;
 mod leave;
 mod lost;
 mod moves;
+mod new_placement;
 mod next_spec;
 mod node;
 mod pace;
@@ -45,7 +47,7 @@ pub(crate) use kept_files::only_restarts;
 pub(crate) use lost::{give_up, has_run, holds_slot};
 pub(crate) use node::enforce_node;
 pub use restart::{Restart, ended_by_itself, restart_after};
-pub(crate) use route_handover::RouteTakers;
+pub(crate) use route_handover::{RouteTakers, may_run_twice};
 pub(crate) use start_rules::{lost_restart, names_other_restart};
 pub(crate) use update::{drop_prepared, is_paused_by_failure};
 
@@ -85,6 +87,7 @@ fn drive(scratch: &mut Scratch, id: ServiceId, now: Timestamp, ids: &mut dyn IdS
         None => {}
     }
     start_rules::hand_down(scratch, &service);
+    new_placement::hand_down(scratch, &service);
     // These have no tasks for routes, but may define logins.
     if (service.is_stopped || service.spec.mode.is_job())
         && let Some(at) = route_handover::drive(scratch, id, now)

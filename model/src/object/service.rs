@@ -54,6 +54,8 @@ pub struct Service {
     pub started_at: Option<Timestamp>,
     /// Number of the spec that a user's last restart has made. Its first tasks take over the files of those that they replace.
     pub restart_version: Option<u64>,
+    /// The paths from which a node may renew the copied files.
+    pub named_copies: Option<Arc<super::NamedCopies>>,
     /// Number of the spec whose rollout may stop tasks although others are missing.
     pub unbudgeted_version: Option<u64>,
     /// Whether the last update also raised the number of replicas, and no scaling has followed. See [`Service::is_growing`].
@@ -126,6 +128,11 @@ pub const REVISIONS_MAX: usize = 20;
 pub const REVISIONS_BYTES: usize = 256 << 10;
 
 impl Service {
+    /// Whether the service keeps its published ports from others. One that sleeps or has no replicas does.
+    pub fn holds_ports(&self, level: crate::Level) -> bool {
+        !self.is_stopped || level < crate::Level::FREED_PORTS
+    }
+
     /// Whether this is a job of `compose run` whose command has ended.
     pub fn is_ended_one_off(&self) -> bool {
         let last = self.job.as_ref().and_then(|job| job.runs.last());
@@ -153,6 +160,7 @@ impl Service {
             is_stopped: false,
             started_at: None,
             restart_version: None,
+            named_copies: None,
             unbudgeted_version: None,
             has_added_replicas: false,
             shared_ports: Vec::new(),
@@ -204,7 +212,9 @@ impl Service {
             .login_moves
             .iter()
             .filter_map(|moving| moving.earlier_service);
-        self.open_handovers().map(|handover| handover.from).chain(logins)
+        // A new path must not keep the removed service of another stack running.
+        let served = self.open_handovers().filter(|handover| !handover.is_withheld);
+        served.map(|handover| handover.from).chain(logins)
     }
 
     /// The present spec and all stored earlier ones, the newest first.

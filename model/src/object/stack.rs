@@ -44,6 +44,8 @@ pub struct Stack {
     pub steps: Option<Arc<super::DeploySteps>>,
     /// The hooks that have completed for the present workloads. No service waits for a later run of them.
     pub passed_hooks: Vec<String>,
+    /// The node on which an administrator first ran `up`. The services of a Compose project begin there.
+    pub home: Option<crate::NodeId>,
 }
 
 /// One change of a stack. It stores what the change replaced, so the managers find an earlier stack by undoing the
@@ -112,9 +114,11 @@ impl Stack {
     /// The revision `number` and those before it, newest first. A stack that is made again after its removal inherits none.
     fn life_until(&self, number: u64) -> impl Iterator<Item = &Arc<StackRevision>> {
         let earlier = self.history.iter().rev().skip_while(move |r| r.number > number);
+        // A network that others use goes in a later revision than the rest.
+        let removals = earlier.clone().take_while(|r| r.is_removed).count();
         let life = earlier
             .enumerate()
-            .take_while(|(age, r)| *age == 0 || !r.is_removed);
+            .take_while(move |(age, r)| *age < removals || !r.is_removed);
         life.map(|(_, r)| r)
     }
 

@@ -27,10 +27,15 @@ checked_messages! {
     n: m::Node, w::Node { id, meta, spec, description, status, identity }
     write { manager: None };
 
+    c: m::NamedCopies, w::NamedCopies { origin, task };
+    c: m::CopyOrigin, w::CopyOrigin { node, folder, owner, paths };
+    c: m::CopiedPath, w::CopiedPath { companion, source, target, is_folder, keeps_access };
+    c: m::CopyRenewal, w::CopyRenewal { origin, revisions; held_since: held_since_ms };
+
     s: m::Service, w::Service {
         id, meta, owner, spec, spec_version, previous_spec, previous_version, repeated_version, history, update, scaled, job,
         is_asleep, is_stopped, restart_version, stop_timeout, is_health_rule_known, unbudgeted_version, has_added_replicas, shared_ports,
-        oldest_revision, route_handovers, earlier_authorities, login_moves;
+        oldest_revision, named_copies, route_handovers, earlier_authorities, login_moves;
         origin: made, started_at: started_at_ms
     }
     write {
@@ -48,7 +53,7 @@ checked_messages! {
     v: m::NameVip, w::NameVip, in "name_vips" { name, network, ip };
     a: m::EarlierAuthority, w::EarlierAuthority, in "earlier_authorities" { version, successor };
     l: m::LoginMove, w::LoginMove, in "login_moves" { is_of_route, name, url, earlier_url, earlier_service, earlier_headers, has_failed };
-    h: m::RouteHandover, w::RouteHandover, in "route_handovers" { route, is_whole, is_switched; from: earlier_service, until: until_ms };
+    h: m::RouteHandover, w::RouteHandover, in "route_handovers" { route, is_whole, is_withheld, is_switched; from: earlier_service, until: until_ms };
 
     r: m::Revision, w::Revision, in "revision" { number, spec }
     write { made: r.origin.to_wire() }

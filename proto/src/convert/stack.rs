@@ -12,7 +12,7 @@ use crate::control::{StackPoint, stack_point::Point};
 use crate::types as w;
 
 checked_messages! {
-    s: m::Stack, w::Stack { id, meta, name, oldest, history, results, pruned, steps, passed_hooks, manual_files };
+    s: m::Stack, w::Stack { id, meta, name, oldest, history, results, pruned, steps, passed_hooks, home, manual_files };
 
     d: m::DeployRecord, w::DeployRecord, in "results" { revision, index, kind, result, stage, cause, author, awaited, blamed, back_to, leaves_faults, is_atomic, may_go_back, way_back; started_at: started_at_ms, ended_at: ended_at_ms, time_limit: time_limit_ns };
 
@@ -37,7 +37,7 @@ enums! {
 messages! {
     s: StackSource, w::StackSource {
         origin, folder, folder_id, home, compose_files, env_files, profiles, files, variables, omitted, is_too_large, is_edited,
-        trusted_owner, is_confined, data_origin
+        trusted_owner, is_confined, data_origin, declined_data
     };
     r: Release, w::Release { revision, charts, objects, parts, deploy_hooks, rollback_hooks, before_upgrade, is_unfinished, content };
     d: DataOrigin, w::DataOrigin { origin, folder, folder_id };

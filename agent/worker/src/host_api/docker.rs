@@ -15,7 +15,7 @@ use crate::blocking::blocking;
 use crate::clock::now;
 use crate::docker_folder::{DockerFileError, DockerFolder, StoredDockerContainer, host_report};
 use crate::manager_session::VOLUME_ANSWER_LIMIT;
-use crate::volumes::{IMPORT_FOLDER, VolumeRecord, Volumes};
+use crate::volumes::{IMPORT_FOLDER, VolumeRecord, Volumes, mark_of_files};
 
 /// Time between two reports of a copy. A copy ends this long after its client has left.
 const REPORT_EVERY: Duration = Duration::from_secs(1);
@@ -139,6 +139,7 @@ fn read_project(volumes: &Volumes, request: w::InspectDockerRequest) -> Result<w
     }
     reply.volumes = folder_writers(&docker, &all, &names);
     let imports = volumes.imports().map_err(|e| Status::data_loss(e.to_string()))?;
+    let removed_imports = volumes.removed_imports();
     for name in names {
         let Some(found) = docker.volume(&name)? else {
             continue;
@@ -154,7 +155,9 @@ fn read_project(volumes: &Volumes, request: w::InspectDockerRequest) -> Result<w
             .filter(|own| is_mount && own.options == found.options);
         let copies =
             copies.map(|(own, origin)| (own.clone(), !request.skips_comparison && origin.is_outdated()));
+        let mark = (request.wants_marks && !is_mount).then(|| mark_of_files(&found.folder));
         reply.volumes.push(w::DockerVolume {
+            mark: mark.flatten().unwrap_or_default(),
             folder: if is_mount {
                 String::new()
             } else {
@@ -163,6 +166,10 @@ fn read_project(volumes: &Volumes, request: w::InspectDockerRequest) -> Result<w
             has_data: found.has_data,
             device: found.options.get("device").cloned().unwrap_or_default(),
             other_users,
+            removed_copies: (removed_imports.iter())
+                .filter(|(_, origin)| origin.folder == found.folder)
+                .map(|(own, origin)| (own.clone(), !request.skips_comparison && origin.is_outdated()))
+                .collect(),
             writers: running_writers(&all, &name, &found.folder),
             copies: copies.chain(namesake.map(|own| (own.name, false))).collect(),
             name,

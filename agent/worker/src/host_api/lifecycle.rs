@@ -172,7 +172,13 @@ async fn change_task(
             let (signal, grace) = host.containers.stop_options(&info.id, stop_options(&options)?);
             host.runtime.stop(&info.id, signal, grace).await.map(drop)
         }
-        Change::Kill(text) if is_running => host.runtime.signal(&info.id, signal(&text)?.unwrap_or(SIGKILL)),
+        Change::Kill(text) if is_running => {
+            let signal = signal(&text)?.unwrap_or(SIGKILL);
+            if signal != SIGKILL {
+                host.containers.renew_copies(&info.id).await;
+            }
+            host.runtime.signal(&info.id, signal)
+        }
         Change::Kill(_) => return Err(ContainerError::state("kill", name, Refusal::NotRunning).into()),
         Change::Start(_) if is_running => return Ok(false),
         Change::Start(_) => return refused("starts its containers itself"),

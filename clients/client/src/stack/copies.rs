@@ -6,7 +6,7 @@ use std::time::Duration;
 use deploy::ProjectNode;
 use model::object::Service;
 use model::spec::{Life, STACK_LABEL, StackSource, StackSpec, is_copied_file};
-use proto::control::CompareCopiesRequest;
+use proto::control::{CompareCopiesReply, CompareCopiesRequest};
 use tonic::Status;
 
 use super::frontend::{NoMessages, StackError};
@@ -172,10 +172,11 @@ pub async fn outdated_copies<E: CallError>(
     service: &Arc<Service>,
 ) -> Option<String> {
     let project = read_copies(client, options, std::slice::from_ref(service)).await?;
-    compare_copies(client, service, &project).await.ok()?
+    comparison(client, service, &project).await.ok()?.warning
 }
 
 /// As [`outdated_copies`], for files that are read already. An empty project gives a warning if the service has any copy from a folder.
+/// Copies that the node of the tasks renews give none.
 ///
 /// # Errors
 /// The daemon could compare the copies, but does not answer.
@@ -184,13 +185,22 @@ pub async fn compare_copies<E: CallError>(
     service: &Service,
     project: &StackSpec,
 ) -> Result<Option<String>, Status> {
+    let reply = comparison(client, service, project).await?;
+    Ok(reply.warning.filter(|_| !reply.is_renewed_by_node))
+}
+
+async fn comparison<E: CallError>(
+    client: &Client<E>,
+    service: &Service,
+    project: &StackSpec,
+) -> Result<CompareCopiesReply, Status> {
     let request = CompareCopiesRequest {
         service: service.id.to_string(),
         project: Some(project.into()),
     };
     match client.control().compare_copies(request).await {
-        Err(status) if means_none(status.code()) => Ok(None),
-        reply => Ok(reply?.into_inner().warning),
+        Err(status) if means_none(status.code()) => Ok(CompareCopiesReply::default()),
+        reply => Ok(reply?.into_inner()),
     }
 }
 

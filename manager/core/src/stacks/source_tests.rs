@@ -87,7 +87,7 @@ fn run(sim: &mut Sim, line: &str) -> Result<(), Refusal> {
             None,
             &admit::RollbackOptions {
                 real_paths: links.collect(),
-                starts_empty: false,
+                ..admit::RollbackOptions::default()
             },
             sim.now,
             &mut sim.ids,
@@ -202,7 +202,10 @@ fn another_origin_leaves_no_data_behind_and_touches_no_namesake() {
         ("up 1 /a/shop x web=shop-web; pruned 2 /a/shop y site=shop-site", ""),
         ("up 1 /a/shop x db=pg=rows; up 2 /b/shop y db=pg:2=rows; up 2 /b/shop y db=fork=rows", ""),
         ("nested 1 /a/shop x db=pg=rows; up 1 /a/shop x db=pg:2=rows", "an empty /data/inner"),
-        ("up 1 /a/shop x db=pg=rows web=w; pruned 1 /a/shop x web=w; up 1 /a/shop x pg=pg=new web=w", "volume rows"),
+        ("up 1 /a/shop x db=pg=rows web=w; pruned 1 /a/shop x web=w; up 1 /a/shop x pg=pg=new web=w", ""),
+        ("up 1 /a/shop x db=pg=rows web=w; pruned 1 /a/shop x web=w; up 1 /a/shop x db=pg=new web=w", "volume rows"),
+        ("up 1 /a/shop x db=pg=rows web=w; down 1 /a/shop x db=pg; up 1 /a/shop x web=w; up 1 /a/shop x pg=pg=new web=w", "volume rows"),
+        ("up 1 /a/shop x db=pg=./d; linked 1 /b/shop y db=pg=./d; up 1 /a/shop x db=pg=./d", "has its data in /b/shop/d"),
         ("nested 1 /a/shop x db=pg; up 1 /a/shop x db=pg:2", ""),
         ("up 1 /a/shop x db=pg=./d; edited 1 /a/shop x db=pg=./e", data),
         ("up 1 /a/shop x db=pg=rows dump=pg=rows; pruned 1 /a/shop x dump=pg=rows; up 1 /a/shop x db=pg=rows", ""),
@@ -372,5 +375,68 @@ fn a_deploy_warns_once_if_it_replaces_an_edit() {
             "{image}"
         );
         sim.admit(Ok(admitted));
+    }
+}
+
+/// Deploys a project whose service `web` has three replicas. Returns the nodes of each service.
+fn nodes_after_up(sim: &mut Sim, line: &str, is_admin: bool) -> Vec<Vec<u128>> {
+    let mut stack = project(line);
+    Arc::make_mut(stack.source.as_mut().unwrap()).trusted_owner = is_admin.then_some(0);
+    for service in &mut stack.services {
+        service.task.available_at_start = true;
+        if service.name == "shop_web" {
+            service.mode = model::spec::ServiceMode::Replicated { replicas: 3 };
+        }
+    }
+    up(sim, stack.clone()).unwrap();
+    sim.run(60);
+    Vec::from_iter(stack.services.iter().map(|service| {
+        let live = sim.tasks(&service.name).into_iter().filter(|task| task.is_live());
+        let mut nodes = Vec::from_iter(live.map(|task| task.node.unwrap().0));
+        nodes.sort_unstable();
+        nodes
+    }))
+}
+
+#[test]
+fn a_project_begins_at_its_home_and_an_update_moves_nothing() {
+    use model::object::Availability;
+
+    let mut sim = Sim::new(3);
+    let first = nodes_after_up(&mut sim, "2 /shop x a=i:1 b=i:1 web=i:1", true);
+    assert_eq!(first, [vec![2], vec![2], vec![1, 2, 3]]);
+    let from_elsewhere = nodes_after_up(&mut sim, "3 /shop y a=i:2 b=i:2 c=i:2", true);
+    assert_eq!(from_elsewhere, [[2], [2], [2]]);
+
+    sim.node_spec(2, |node| node.availability = Availability::Drain);
+    let away = nodes_after_up(&mut sim, "3 /shop y a=i:2 b=i:2 c=i:2", true);
+    assert!(away.iter().all(|nodes| matches!(nodes[..], [1 | 3])), "{away:?}");
+    sim.node_spec(2, |node| node.availability = Availability::Active);
+    assert_eq!(
+        nodes_after_up(&mut sim, "3 /shop y a=i:3 b=i:3 c=i:3", true),
+        away
+    );
+}
+
+#[test]
+fn neither_a_token_nor_a_later_up_gives_a_project_a_home() {
+    let mut sim = Sim::new(2);
+    let first = nodes_after_up(&mut sim, "2 /shop x a=i:1 b=i:1", false);
+    assert_ne!(first[0], first[1]);
+    assert_eq!(nodes_after_up(&mut sim, "2 /shop x a=i:2 b=i:2", true), first);
+    assert_eq!(sim.state.stack("shop").unwrap().home, None);
+}
+
+#[test]
+fn up_warns_of_a_service_that_has_lost_the_network_of_its_home() {
+    let mut sim = Sim::new(2);
+    nodes_after_up(&mut sim, "2 /shop x a=i:1", true);
+    for is_away in [false, true] {
+        let mut stack = project("2 /shop x a=i:1");
+        stack.services[0].task.host_network = true;
+        let admitted = admit::deploy_stack(&sim.state, stack, false, sim.now, &mut sim.ids).unwrap();
+        assert_eq!(admitted.warnings.concat().contains("the project's home"), is_away);
+        sim.node_spec(2, |node| node.availability = model::object::Availability::Drain);
+        sim.run(60);
     }
 }

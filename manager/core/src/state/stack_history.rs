@@ -7,14 +7,15 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 
+use model::compose_names::LEFT_NETWORK_LABEL;
 use model::fields::EncodedSize;
 use model::job::JobStatus;
 use model::object::{
-    Key, Kind, Meta, Object, RevisionKind, RevisionOrigin, STACK_HISTORY_BYTES, STACK_REVISIONS_MAX, Service,
-    SourceRole, Stack, StackRevision,
+    Endpoint, Key, Kind, Meta, Object, RevisionKind, RevisionOrigin, STACK_HISTORY_BYTES,
+    STACK_REVISIONS_MAX, Service, SourceRole, Stack, StackRevision,
 };
-use model::spec::{RUNS_LABEL, Release, ServiceMode, ServiceSpec, StackSource};
-use model::{StackId, Timestamp};
+use model::spec::{Life, RUNS_LABEL, Reading, Release, ServiceMode, ServiceSpec, StackOrigin, StackSource};
+use model::{Level, NodeId, StackId, Timestamp};
 
 use super::occasion::Occasion;
 use super::{State, deploy_records, name_key, stored_steps};
@@ -26,6 +27,11 @@ const OBJECT_BYTES: u64 = 256;
 /// The id of the record of a stack. Two transactions that create the record thus write the same object.
 pub(super) fn id_of(name: &str) -> StackId {
     StackId(u128::from_be_bytes(name_key(Kind::Stack, name).1))
+}
+
+/// Whether an object is a network that has outlived its project.
+pub(crate) fn is_left_network(object: &Object) -> bool {
+    matches!(object, Object::Network(network) if network.spec.labels.contains_key(LEFT_NETWORK_LABEL))
 }
 
 impl State {
@@ -53,9 +59,10 @@ impl State {
         all.filter(move |object| object.stack() == Some(name))
     }
 
-    /// Whether a stack has a service, a network, or the current version of a secret or config.
+    /// Whether a stack has a service, a network that it has not left, or the current version of a secret or config.
     pub(crate) fn has_stack(&self, name: &str) -> bool {
-        self.stack_objects(name).any(|object| !object.is_earlier())
+        self.stack_objects(name)
+            .any(|object| !object.is_earlier() && !is_left_network(&object))
     }
 
     /// A copy of the record of a stack, or an empty record.
@@ -71,6 +78,7 @@ impl State {
             manual_files: Vec::new(),
             steps: None,
             passed_hooks: Vec::new(),
+            home: None,
         };
         self.stack(name).map_or_else(new, |known| (**known).clone())
     }
@@ -104,6 +112,18 @@ pub(crate) fn differs(was: Option<&Object>, is: Option<&Object>) -> bool {
     }
 }
 
+/// Another machine or commit alone is no change: a pipeline would fill the history.
+fn needs_revision(after: &State, name: &str, old: &StackSource, new: &StackSource) -> bool {
+    !old.has_texts_of(new)
+        || old.declined_data != new.declined_data
+        || (new.commit().is_some() && !old.has_place_of(new))
+        || (old.is_edited && !new.is_edited)
+        || (new.trusted_owner.is_some()
+            && old.has_place_of(new)
+            && (new.trusted_owner, &new.folder) != (old.trusted_owner, &old.folder))
+        || replaces_data_folder(after, name, old, new)
+}
+
 /// The record of a stack after a decision that led from `before` to `after`, and made these changes of the stack's
 /// objects. `None` if the decision needs no revision.
 pub(super) fn next(
@@ -121,18 +141,8 @@ pub(super) fn next(
     let source = asked.and(occasion.source.as_ref());
     let known = stack.source().filter(|_| stack.removed_at().is_none());
     let new_source = source.filter(|_| source != known).cloned();
-    // Another machine or commit alone is no change: a pipeline would fill the history.
     let is_reworded = new_source.as_ref().is_some_and(|new| {
-        occasion.changes_origin
-            || known.is_none_or(|old| {
-                !old.has_texts_of(new)
-                    || (new.commit().is_some() && !old.has_place_of(new))
-                    || (old.is_edited && !new.is_edited)
-                    || (new.trusted_owner.is_some()
-                        && old.has_place_of(new)
-                        && (new.trusted_owner, &new.folder) != (old.trusted_owner, &old.folder))
-                    || replaces_data_folder(after, name, old, new)
-            })
+        occasion.changes_origin || known.is_none_or(|old| needs_revision(after, name, old, new))
     });
     let release = asked.and(occasion.release.as_ref());
     let new_release = release.filter(|_| release != before.release(name)).cloned();
@@ -147,6 +157,9 @@ pub(super) fn next(
         && stack.deploy_of_source(u64::MAX).is_none();
     if is_same && !((is_reworded || completes_source) && after.has_stack(name)) {
         return None;
+    }
+    if let Some(source) = source.filter(|_| reading == Reading::Compose && release.is_none()) {
+        stack.home = new_home(before, &stack, source, occasion.changes_origin).or(stack.home);
     }
     let source_role = if source.is_none() || occasion.bypasses_source {
         SourceRole::Bypassed
@@ -219,6 +232,20 @@ pub(super) fn next(
         changes,
         occasion,
     ))
+}
+
+/// The home that a deploy gives to a project. One that already runs without a home gets none, because its services may be anywhere.
+fn new_home(before: &State, stack: &Stack, source: &StackSource, changes_origin: bool) -> Option<NodeId> {
+    let StackOrigin::Node { id, .. } = source.origin else {
+        return None;
+    };
+    let is_service = |object: Object| matches!(object, Object::Service(_)) && !object.is_one_off();
+    let is_open = match stack.home {
+        Some(home) => before.node(home).is_none(),
+        None => !before.stack_objects(&stack.name).any(is_service),
+    };
+    let is_allowed = source.trusted_owner.is_some() && before.level() >= Level::PROJECT_HOMES;
+    (is_allowed && (is_open || changes_origin)).then_some(id)
 }
 
 /// Whether a fresh copy has replaced a folder in which the stack writes. The next `up` finds the data by the id of that copy.
@@ -311,7 +338,7 @@ pub(super) fn remembering(state: &State, logged: &Stack, now: Timestamp) -> Stac
         let hooks = state.release(&logged.name).map_or(&[][..], |r| &r.deploy_hooks);
         last.before.clone_from(&begun.before);
         last.before
-            .extend(old.map(|object| without_status(object, hooks)));
+            .extend(old.map(|object| without_status(object, hooks, state.level())));
     }
     stack.history.splice(..0, earlier);
     stack.forget_before(stack.oldest);
@@ -320,7 +347,8 @@ pub(super) fn remembering(state: &State, logged: &Stack, now: Timestamp) -> Stac
 }
 
 /// Leaves out the rollout and the earlier specs of a service. A hook keeps its last run, which a rollback needs.
-fn without_status(object: Object, hooks: &[String]) -> Object {
+/// A service of a project keeps its virtual addresses, so that it can return to them.
+fn without_status(object: Object, hooks: &[String], level: Level) -> Object {
     let Object::Service(service) = &object else {
         return object;
     };
@@ -328,7 +356,12 @@ fn without_status(object: Object, hooks: &[String]) -> Object {
         .job
         .as_ref()
         .filter(|_| service.spec.labels.contains_key(RUNS_LABEL) || hooks.contains(&service.spec.name));
+    let mut endpoint = Endpoint::default();
+    if level >= Level::PROJECT_NETWORKS && service.spec.task.life() == Life::Compose {
+        endpoint.vips.clone_from(&service.endpoint.vips);
+    }
     Object::Service(Arc::new(Service {
+        endpoint,
         job: hook.map(|job| JobStatus {
             iteration: job.iteration,
             runs: Vec::from_iter(job.runs.last().cloned()),

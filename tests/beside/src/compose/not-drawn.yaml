@@ -16,8 +16,8 @@ Compose lacks it, or only Swarm gives it an effect:
    secrets.name, secrets.external, secrets.content, secrets.content_base64, secrets.generated, secrets.driver, secrets.driver_opts,
    secrets.template_driver, configs.name, configs.external, configs.content_base64, configs.template_driver,
    services.reach, services.allow_stacks, --reach, --set-string, --set-file, --set-json, --set-literal, --version, --repo, --devel,
-   --plain-http, --values, --set, --skip, --host, --resolve-image, --check-index, --format, --with-registry-auth,
-   --prune, --strict, --change-dialect, --change-origin, --start-empty, --take-routes, --ignore-budget, --atomic, --purge, --container,
+   --plain-http, --username, --password, --values, --set, --skip, --host, --resolve-image, --check-index, --format, --with-registry-auth,
+   --prune, --strict, --change-dialect, --change-origin, --start-empty, --take-routes, --open-route, --ignore-budget, --atomic, --purge, --container,
    compose create --timeout, compose create --wait, compose create --no-deps, compose create --always-recreate-deps,
    compose create --no-start, compose create --renew-anon-volumes, compose create --detach, compose exec --env-file]
 It only prints, and wording does not count:
@@ -44,7 +44,7 @@ It needs an object that no command of Compose makes:
 It is a name or label, which no application sees:
   [services.label_file, services.ports.name, networks.labels, volumes.labels, secrets.labels, configs.labels, --label, --name]
 It needs a terminal, or a person who stays with the command:
-  [--interactive, --tty, --detach-keys, --exit-code-from, compose attach, compose wait]
+  [--interactive, --tty, --detach-keys, --exit-code-from, --foreground, compose attach, compose wait]
 It shapes an image, and the judge has no BuildKit:
   [services.build.dockerfile, services.build.dockerfile_inline, services.build.args, services.build.target, services.build.secrets,
    services.build.ssh, services.build.additional_contexts, services.build.labels, services.build.tags, services.build.network,

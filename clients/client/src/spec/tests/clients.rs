@@ -154,6 +154,7 @@ fn keys_may_have_any_case_but_those_of_users_stay() {
     assert_eq!(create(&json), create(&full()));
     // Dokploy follows the documentation, and the docker command follows the code.
     let mut json = plain();
+    json["TaskTemplate"]["ContainerSpec"]["Healthcheck"] = json!({"Test": ["CMD", "true"]});
     json["TaskTemplate"]["ContainerSpec"]["HealthCheck"] = json!({"Test": ["NONE"]});
     let check = create(&json)
         .task
@@ -223,7 +224,9 @@ fn null_means_the_same_as_an_absent_field() {
     assert_eq!(create(&json).labels["a"], "");
     // As docker-py writes a context that was not set.
     json["TaskTemplate"]["ContainerSpec"]["Privileges"] = json!({"SELinuxContext": {"Disable": false, "User": null, "Role": null, "Type": null, "Level": null}});
-    create(&json);
+    let unset = create(&json);
+    json["TaskTemplate"]["ContainerSpec"]["Privileges"]["SELinuxContext"]["Disable"] = json!(true);
+    assert_eq!(create(&json), unset);
 }
 
 #[test]

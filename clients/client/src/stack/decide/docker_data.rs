@@ -1,5 +1,6 @@
 //! Pairs the volumes of Docker with those of a stack.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
 use model::spec::{Mount, MountKind};
@@ -111,10 +112,12 @@ pub(crate) type DockerAnswer = (String, Result<DockerProject, String>);
 
 /// Describes the data that Docker has, or may have, for the volumes with these `names` and the anonymous ones, and that no copy has.
 /// A volume without a copy counts only if it `is_new` to the cluster.
+/// One that was `declined` with its present files does not count. The described ones are added there.
 pub(crate) fn left_in_docker(
     (host, answer): &DockerAnswer,
     project: &str,
     names: &[String],
+    declined: &mut BTreeMap<String, String>,
     is_new: impl Fn(&VolumePair<'_>) -> bool,
 ) -> Vec<String> {
     let docker = match answer {
@@ -136,12 +139,18 @@ pub(crate) fn left_in_docker(
             Some((service, target)) => format!("an anonymous volume of service {service} at {target}"),
             None => format!("the data of volume {name}"),
         };
-        (pair.source.has_data && !pair.is_taken_over() && is_new(pair))
+        // A user who has removed the copy wants an empty volume, unless Docker has written since.
+        let has_moved = pair.is_taken_over() || pair.source.removed_copies.get(name) == Some(&false);
+        (pair.source.has_data && !has_moved && is_new(pair))
             .then(|| format!("on {host}, Docker has {data}: `rswarm migrate compose` there takes it over"))
     };
     volume_pairs(docker, project, names)
         .iter()
-        .filter_map(describe)
+        .filter_map(|pair| {
+            let (text, mark) = (describe(pair)?, &pair.source.mark);
+            let key = format!("{host}/{}", pair.source.name);
+            (mark.is_empty() || declined.insert(key, mark.clone()).as_ref() != Some(mark)).then_some(text)
+        })
         .collect()
 }
 
@@ -192,27 +201,55 @@ mod tests {
             name: name.into(),
             has_data: name != "empty",
             copies: [("taken".into(), false)].into(),
+            removed_copies: [("reset".into(), false), ("newer".into(), true)].into(),
             ..DockerVolume::default()
         };
         let docker = DockerProject {
             containers: vec![container(7, "b"), container(3, "a")],
-            volumes: ["a", "b", "empty", "taken"].map(volume).into(),
+            volumes: ["a", "b", "empty", "taken", "reset", "newer"].map(volume).into(),
             ..DockerProject::default()
         };
         let second = deploy::slot_volume("shop", "db", "/data", "2");
         assert_eq!(volume_pairs(&docker, "shop", &[])[0].name, second);
         for (answer, is_new, count) in [
-            (Ok(docker.clone()), true, 2),
+            (Ok(docker.clone()), true, 3),
             (Ok(docker), false, 0),
             (Err("unreadable".into()), false, 1),
         ] {
             let left = left_in_docker(
                 &("h1".into(), answer),
                 "shop",
-                &["empty".into(), "taken".into()],
+                &["empty", "taken", "reset", "newer"].map(String::from),
+                &mut BTreeMap::new(),
                 |_| is_new,
             );
             assert_eq!(left.len(), count, "{left:?}");
+        }
+    }
+
+    #[test]
+    fn an_answer_covers_only_the_files_that_it_named() {
+        let mut declined = BTreeMap::new();
+        for (host, mark, count) in [
+            ("h1", "1", 1),
+            ("h1", "1", 0),
+            ("h2", "1", 1),
+            ("h1", "2", 1),
+            ("h1", "", 1),
+            ("h1", "", 1),
+        ] {
+            let docker = DockerProject {
+                volumes: vec![DockerVolume {
+                    name: "data".into(),
+                    has_data: true,
+                    mark: mark.into(),
+                    ..DockerVolume::default()
+                }],
+                ..DockerProject::default()
+            };
+            let answer = (host.into(), Ok(docker));
+            let left = left_in_docker(&answer, "shop", &["data".into()], &mut declined, |_| true);
+            assert_eq!(left.len(), count, "{host} {mark}");
         }
     }
 }

@@ -38,8 +38,10 @@ pub(crate) struct ClusterView {
     pub node_volumes: Option<Vec<NodeVolumeList>>,
     pub compose: Option<Vec<ComposeAnswer>>,
     pub docker: Option<Vec<DockerAnswer>>,
+    pub new_folders: Option<BTreeSet<String>>,
     pub real_paths: BTreeMap<PathBuf, Option<PathBuf>>,
     pub folders: BTreeMap<PathBuf, MountedFolder>,
+    pub whole_copies: BTreeMap<PathBuf, bool>,
     pub earlier_folders: BTreeMap<String, EarlierFolder>,
 }
 
@@ -64,6 +66,11 @@ pub(crate) enum ViewQuestion {
     /// The networks for the single containers of the called host.
     HostNetworks,
     NodeVolumes,
+    /// Which of these `paths` no node has, and no service has lost: neither a deployed one, nor one with the `earlier` paths.
+    NewFolders {
+        paths: Vec<String>,
+        earlier: Vec<String>,
+    },
     /// What Compose has made of this project through rswarm.
     Compose(String),
     /// What Docker has of a project and of some volumes and paths. A host that `compares` looks for changes since their copy.
@@ -71,6 +78,7 @@ pub(crate) enum ViewQuestion {
         project: String,
         places: Vec<String>,
         compares: bool,
+        wants_marks: bool,
     },
 
     // For the disk of this machine.
@@ -78,6 +86,11 @@ pub(crate) enum ViewQuestion {
     RealPaths(Vec<PathBuf>),
     /// Where these paths lead, and whether they have data.
     Folders(Vec<PathBuf>),
+    /// Whether `copy` has the same files as `original`.
+    WholeCopy {
+        original: PathBuf,
+        copy: PathBuf,
+    },
     /// What became of the `paths` on this `node` when a copy replaced the project's `folder`, which the source `known` describes.
     EarlierFolders {
         paths: BTreeSet<String>,

@@ -6,11 +6,12 @@
 use std::collections::BTreeMap;
 use std::io::Read;
 
-use deploy::kubernetes::StoredObject;
+use deploy::kubernetes::{RENDERED_MARK, StoredObject};
 use deploy::{ReadError, Source};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use super::chart_login::pull_commands;
 use super::lookup::LookupObjects;
 use super::machine::Machine;
 use super::render::RenderCall;
@@ -102,6 +103,45 @@ impl ChartValues {
             }
         }
         leaves("", &self.given)
+    }
+
+    /// The texts that may be passwords, the likely ones first. Of the chart's own values, only the likely ones count.
+    pub(crate) fn possible_passwords(&self) -> Vec<String> {
+        const HINTS: [&str; 4] = ["pass", "secret", "user", "auth"];
+        fn leaves(rank: usize, value: &Value) -> Vec<(usize, String)> {
+            let rank_of = |key: &str| {
+                HINTS[..rank]
+                    .iter()
+                    .position(|hint| key.to_lowercase().contains(hint))
+                    .unwrap_or(rank)
+            };
+            match value {
+                Value::Object(all) => all
+                    .iter()
+                    .flat_map(|(key, value)| leaves(rank_of(key), value))
+                    .collect(),
+                Value::Array(all) => all.iter().flat_map(|value| leaves(rank, value)).collect(),
+                Value::String(text) if !text.is_empty() => vec![(rank, text.clone())],
+                Value::Number(number) => vec![(rank, number.to_string())],
+                Value::String(_) | Value::Bool(_) | Value::Null => Vec::new(),
+            }
+        }
+        let mut all = leaves(HINTS.len(), &self.given);
+        all.extend(
+            leaves(HINTS.len(), &self.defaults)
+                .into_iter()
+                .filter(|(rank, _)| *rank == 0),
+        );
+        all.sort_by_key(|(rank, _)| *rank);
+        all.into_iter().map(|(_, text)| text).collect()
+    }
+
+    /// The values of the user as JSON, in which Helm cannot take a text such as `no` for another type.
+    pub(crate) fn given_json(&self) -> String {
+        match self.has_given() {
+            true => format!("{:#}", self.given),
+            false => "{}".to_owned(),
+        }
     }
 
     /// Whether the user has given any.
@@ -243,22 +283,24 @@ impl Chart {
 
     /// Fetches a remote chart once, so that all renderings have the same version.
     pub(crate) fn fetch(&mut self, machine: &Machine, choices: &ChartChoices) -> Result<(), String> {
-        let folder = tempfile::tempdir().map_err(|why| format!("create a temporary folder: {why}"))?;
+        let temporary = || tempfile::tempdir().map_err(|why| format!("create a temporary folder: {why}"));
+        let (folder, login) = (temporary()?, temporary()?);
         let path = folder.path().display().to_string();
-        let mut arguments = vec!["pull".to_owned(), format!("--destination={path}")];
-        arguments.extend(choices.download.iter().cloned());
-        arguments.extend(["--".to_owned(), self.place.clone()]);
-        let call = RenderCall {
-            program: "helm",
-            arguments,
-            ..RenderCall::default()
-        };
-        machine
-            .render(&call)
-            .map_err(|why| match is_url(&self.place) || choices.has_repository() {
-                true => why,
-                false => format!("there is no such file or folder, and {why}"),
-            })?;
+        let mut options = vec![format!("--destination={path}")];
+        options.extend(choices.download.iter().cloned());
+        for arguments in pull_commands(&self.place, &options, &login.path().display().to_string())? {
+            let call = RenderCall {
+                program: "helm",
+                arguments,
+                ..RenderCall::default()
+            };
+            machine
+                .render(&call)
+                .map_err(|why| match is_url(&self.place) || choices.has_repository() {
+                    true => why,
+                    false => format!("there is no such file or folder, and {why}"),
+                })?;
+        }
         let files = machine.files.list(&path).map_err(|why| why.to_string())?;
         let archive = files.first().ok_or("helm has fetched no archive")?;
         self.place = format!("{path}/{}", archive.name);
@@ -426,7 +468,12 @@ pub(crate) fn rendered_sources(name: &str, output: &str) -> Vec<Source> {
             } else {
                 format!("{template} (rendered document {number})")
             },
-            text: format!("{text}\n"),
+            // The mark comes last, so that the lines keep their numbers.
+            text: if template.is_empty() || !text.contains("{{") {
+                format!("{text}\n")
+            } else {
+                format!("{text}\n{RENDERED_MARK}{template}\n")
+            },
         }
     });
     sources.collect()
@@ -545,5 +592,17 @@ mod tests {
             &mut hidden,
         );
         assert_eq!(hidden, ["s3cret", "'mail'", "\"mail\""]);
+    }
+
+    #[test]
+    fn only_the_output_of_helm_may_have_the_words_of_a_chart() {
+        let map = "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: a}\ndata: {a: '{{ .Release.Tag }}'}\n";
+        for (template, is_read) in [("a/templates/a.yaml", true), ("", false)] {
+            let sources = rendered_sources("a", &format!("---\n# Source: {template}\n{map}"));
+            assert_eq!(
+                deploy::kubernetes::objects_of(&sources, &[], "a").is_ok(),
+                is_read
+            );
+        }
     }
 }

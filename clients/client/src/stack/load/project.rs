@@ -216,13 +216,21 @@ impl<'a> FoundProject<'a> {
     }
 
     fn source(&self, name: &str) -> Result<Source, Problem> {
+        self.decoded(name, deploy::text::decode)
+    }
+
+    fn decoded(
+        &self,
+        name: &str,
+        decode: fn(Vec<u8>) -> Result<String, deploy::text::EncodingError>,
+    ) -> Result<Source, Problem> {
         let path = self.path(name);
         let (name, bytes) = match name {
             STANDARD_INPUT => ("<stdin>", Ok(self.options.standard_input.clone())),
             _ => (name, self.machine.files.read(&path, deploy::FILE_MAX)),
         };
         let name = name.to_owned();
-        match bytes.and_then(|bytes| Ok(deploy::text::decode(bytes)?)) {
+        match bytes.and_then(|bytes| Ok(decode(bytes)?)) {
             Ok(text) => {
                 self.recorder.note_source(&path, &text);
                 Ok(Source { name, text })
@@ -237,7 +245,7 @@ impl<'a> FoundProject<'a> {
         out: &impl Messages,
     ) -> Result<BTreeMap<String, String>, StackError> {
         let source = self
-            .source(name)
+            .decoded(name, deploy::text::decode_env)
             .map_err(|problem| StackError::Problems(vec![problem]))?;
         let read =
             deploy::read_env_file(&source, &|name| self.variable(name)).map_err(StackError::Problems)?;
@@ -524,6 +532,7 @@ impl<'a> FoundProject<'a> {
             self.variables.insert(NAME_VARIABLE.into(), name.clone());
         }
         LoadedProject {
+            opens_routes: Vec::new(),
             found: self,
             has_default_name,
             certificates: Vec::new(),
@@ -583,6 +592,8 @@ pub struct LoadedProject<'a> {
     pub name: String,
     /// The merged files.
     pub compose: Compose,
+    /// The routes that may lose a login or `allow` that a command has added.
+    pub opens_routes: Vec<String>,
 }
 
 impl LoadedProject<'_> {
@@ -792,6 +803,7 @@ impl LoadedProject<'_> {
         found
             .texts
             .mark(&mut converted.stack, &self.compose, &found.options.manifests)?;
+        converted.stack.opens_routes.clone_from(&self.opens_routes);
         Ok(converted)
     }
 

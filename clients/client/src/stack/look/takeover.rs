@@ -8,7 +8,7 @@ use model::compose_names::PROJECT_LABEL;
 use model::object::Service;
 use model::spec::{Life, STACK_LABEL, ServiceSpec};
 use proto::control::Filter;
-use proto::host::{InspectDockerRequest, ListContainersRequest, ListVolumesRequest};
+use proto::host::{DockerVolume, InspectDockerRequest, ListContainersRequest, ListVolumesRequest};
 use tokio::time::timeout;
 use tonic::{Code, Status};
 
@@ -45,6 +45,7 @@ pub(crate) async fn ask_hosts<E: CallError>(
     project: &str,
     names: &[String],
     comparison: Option<Duration>,
+    wants_marks: bool,
 ) -> Result<Vec<DockerAnswer>, E> {
     let (called, mut questions) = (client.info().await?.node_id, Vec::new());
     for (node, _) in client.nodes(&[]).await? {
@@ -63,6 +64,7 @@ pub(crate) async fn ask_hosts<E: CallError>(
                 host.clone(),
                 InspectDockerRequest {
                     skips_comparison,
+                    wants_marks: wants_marks && !skips_comparison,
                     ..request.clone()
                 },
             );
@@ -84,7 +86,9 @@ pub(crate) async fn ask_hosts<E: CallError>(
             };
             let answers = match (ask(ANSWER_LIMIT, true).await, comparison) {
                 (Err(status), _) if !counts(&status) => Vec::new(),
-                (Ok(first), Some(limit)) if first.volumes.iter().any(|volume| !volume.copies.is_empty()) => {
+                (Ok(first), Some(limit))
+                    if first.volumes.iter().any(|own| wants_marks || was_copied(own)) =>
+                {
                     match ask(limit, false).await {
                         Ok(compared) => vec![Ok(compared)],
                         failed => vec![Ok(first), failed],
@@ -105,6 +109,10 @@ pub(crate) async fn ask_hosts<E: CallError>(
         .into_iter()
         .flatten()
         .collect())
+}
+
+fn was_copied(volume: &DockerVolume) -> bool {
+    !(volume.copies.is_empty() && volume.removed_copies.is_empty())
 }
 
 /// What Compose has made of the project `name` through rswarm. A host that the user may not ask is left out.
@@ -178,8 +186,14 @@ pub(crate) async fn check_start<E: CallError>(
         if places.is_empty() {
             continue;
         }
-        for answer in ask_hosts(client, &project, &places, Some(START_COMPARISON_LIMIT)).await? {
-            warnings.extend(left_in_docker(&answer, &project, &names, |_| false));
+        for answer in ask_hosts(client, &project, &places, Some(START_COMPARISON_LIMIT), false).await? {
+            warnings.extend(left_in_docker(
+                &answer,
+                &project,
+                &names,
+                &mut BTreeMap::new(),
+                |_| false,
+            ));
             if let (host, Ok(docker)) = answer
                 && let Some(why) = second_writer(&docker, &paths, None)
             {

@@ -43,6 +43,7 @@ pub(super) fn compare(
         .transpose()?
         .unwrap_or_default();
     Ok(wire::CompareCopiesReply {
+        is_renewed_by_node: admit::is_renewed_by_node(sight.state, service, &project),
         warning: admit::outdated_copies(sight.state, service, &project),
     })
 }
