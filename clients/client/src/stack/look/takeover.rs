@@ -34,7 +34,7 @@ pub async fn port_warnings<E: CallError>(
         return Vec::new();
     }
     // A caller may have the right to change a service, but not to list nodes.
-    opened.warnings(&ask_hosts(client, "", &[], None).await.unwrap_or_default())
+    opened.warnings(&ask_hosts(client, "", &[], None, false).await.unwrap_or_default())
 }
 
 /// The answer of each host. Hosts of earlier releases are left out. So is each silent host but
