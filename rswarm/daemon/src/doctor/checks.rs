@@ -93,6 +93,8 @@ pub(super) struct MemberFacts {
     pub(super) error: String,
     /// Whether the version of the daemon lets this program try its paths to other hosts.
     pub(super) has_trials: bool,
+    /// Whether the level of the cluster says that its upgrade to such a version has not ended. A worker does not know the level.
+    pub(super) may_have_old_peers: bool,
     /// The warnings of `rswarm info`.
     pub(super) warnings: Vec<String>,
     /// On a manager all nodes, or why it cannot list them. On a worker the managers.
@@ -549,6 +551,7 @@ mod tests {
             daemon: DaemonFacts::Member(MemberFacts {
                 error: String::new(),
                 has_trials: true,
+                may_have_old_peers: false,
                 warnings: Vec::new(),
                 nodes: Ok(vec![NodeFacts {
                     name: "h2 (192.0.2.2:2377)".into(),

@@ -26,7 +26,7 @@ pub(super) fn judge(trials: &Trials, daemon: &DaemonFacts) -> Vec<Finding> {
         findings.push(bad("publishing", Verdict::Warning, detail, advice));
     }
     match &trials.paths {
-        Some(Ok(paths)) => findings.extend(overlay(paths)),
+        Some(Ok(paths)) => findings.extend(overlay(paths, daemon)),
         Some(Err(why)) => {
             let advice = "try a large request between containers of two nodes";
             findings.push(bad(
@@ -84,11 +84,18 @@ fn published(tried: &Result<(), String>, daemon: &DaemonFacts) -> Finding {
 }
 
 /// One finding for each kind of loss. Paths are tried only beside a daemon whose own program fails at them too.
-fn overlay(paths: &[TriedPath]) -> Vec<Finding> {
+fn overlay(paths: &[TriedPath], daemon: &DaemonFacts) -> Vec<Finding> {
     if !paths.is_empty() && paths.iter().all(|path| path.loss.is_none()) {
         let detail = "large packets and TCP reach each node whose tasks this host may contact";
         return vec![ok("overlay", detail)];
     }
+    // A healthy node of 0.7 does not answer the trial.
+    let is_unsure = matches!(daemon, DaemonFacts::Member(member) if member.may_have_old_peers);
+    let verdict = if is_unsure {
+        Verdict::Warning
+    } else {
+        Verdict::Failed
+    };
     let kinds = [
         (
             Loss::All,
@@ -126,14 +133,7 @@ fn overlay(paths: &[TriedPath]) -> Vec<Finding> {
             hosts.truncate(NAMED_MAX);
             hosts.push(format!("and {} more", count - NAMED_MAX));
         }
-        (count > 0).then(|| {
-            bad(
-                "overlay",
-                Verdict::Failed,
-                format!("{what} {}", hosts.join(", ")),
-                advice,
-            )
-        })
+        (count > 0).then(|| bad("overlay", verdict, format!("{what} {}", hosts.join(", ")), advice))
     };
     kinds.into_iter().filter_map(finding).collect()
 }
@@ -180,6 +180,22 @@ mod tests {
                 "{found:?}"
             );
         }
+    }
+
+    #[test]
+    fn a_peer_that_may_be_too_old_to_answer_is_no_failure() {
+        let daemon = DaemonFacts::Member(super::super::checks::MemberFacts {
+            error: String::new(),
+            has_trials: true,
+            may_have_old_peers: true,
+            warnings: Vec::new(),
+            nodes: Ok(Vec::new()),
+            proxy_problems: None,
+            problems: None,
+        });
+        let mut trials = Trials::default();
+        lose(&mut trials, Some(Loss::Tcp));
+        assert_eq!(judge(&trials, &daemon)[0].status, Verdict::Warning);
     }
 
     #[test]
