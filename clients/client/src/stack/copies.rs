@@ -104,7 +104,7 @@ impl CopyUsers {
         {
             return Ok(Some(stack));
         }
-        machine.files = Box::new(deployed_folder::LastingFiles::default());
+        machine.files = Box::new(deployed_folder::LastingFiles::of(&self.source.folder));
         self.read(&machine, &options).map(Some)
     }
 }
