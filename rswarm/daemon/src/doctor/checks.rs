@@ -72,6 +72,20 @@ pub(super) enum DaemonFacts {
     Member(MemberFacts),
 }
 
+impl DaemonFacts {
+    /// The verdict if containers are not reached. `swarm upgrade` stops where the new program fails and the running one passes, so
+    /// beside a daemon that may be too old for these checks, they only warn.
+    pub(super) fn if_unreached(&self) -> Verdict {
+        match self {
+            Self::Locked
+            | Self::Member(MemberFacts {
+                has_trials: false, ..
+            }) => Verdict::Warning,
+            Self::Absent | Self::Forbidden | Self::Mute(_) | Self::Alone | Self::Member(_) => Verdict::Failed,
+        }
+    }
+}
+
 /// Facts about a daemon in a cluster.
 #[derive(Debug, Clone)]
 pub(super) struct MemberFacts {
@@ -79,6 +93,8 @@ pub(super) struct MemberFacts {
     pub(super) error: String,
     /// Whether the version of the daemon lets this program try its paths to other hosts.
     pub(super) has_trials: bool,
+    /// Whether the level of the cluster says that its upgrade to such a version has not ended. A worker does not know the level.
+    pub(super) may_have_old_peers: bool,
     /// The warnings of `rswarm info`.
     pub(super) warnings: Vec<String>,
     /// On a manager all nodes, or why it cannot list them. On a worker the managers.
@@ -320,7 +336,14 @@ fn network(facts: &Facts) -> Finding {
                 closed.join(", ")
             );
             let advice = "allow packets from and to the network interfaces rs-*, which opens all published ports, see \"Firewalls\" in the manual";
-            bad("network", Verdict::Warning, detail, advice)
+            // The rules are read, not tried, so they must not keep `swarm add` from a host.
+            let is_member = matches!(facts.daemon, DaemonFacts::Member(_));
+            let verdict = if is_member {
+                facts.daemon.if_unreached()
+            } else {
+                Verdict::Warning
+            };
+            bad("network", verdict, detail, advice)
         }
         Some(Err(why)) => {
             let advice = "see the check `modules` if it is listed; otherwise load the kernel modules nf_tables, nft_nat, nft_masq, veth and vxlan";
@@ -528,6 +551,7 @@ mod tests {
             daemon: DaemonFacts::Member(MemberFacts {
                 error: String::new(),
                 has_trials: true,
+                may_have_old_peers: false,
                 warnings: Vec::new(),
                 nodes: Ok(vec![NodeFacts {
                     name: "h2 (192.0.2.2:2377)".into(),
@@ -595,7 +619,11 @@ mod tests {
             ("network", Verdict::Failed, |f| {
                 f.network = Some(Err("make the table".into()))
             }),
+            ("network", Verdict::Failed, |f| {
+                f.network = Some(Ok(vec!["firewalld".into()]))
+            }),
             ("network", Verdict::Warning, |f| {
+                member(f).has_trials = false;
                 f.network = Some(Ok(vec!["FORWARD of table filter".into()]))
             }),
             ("AppArmor", Verdict::Warning, |f| {

@@ -1,5 +1,6 @@
 //! Judges what real packets and calls have shown about the network of a host. These functions are pure.
 
+use model::policy::UPLINK_RANGE;
 use net::{KernelOption, Loss, TriedPath};
 
 use super::checks::{DaemonFacts, Finding, NAMED_MAX, Verdict, bad, ok};
@@ -25,7 +26,7 @@ pub(super) fn judge(trials: &Trials, daemon: &DaemonFacts) -> Vec<Finding> {
         findings.push(bad("publishing", Verdict::Warning, detail, advice));
     }
     match &trials.paths {
-        Some(Ok(paths)) => findings.extend(overlay(paths)),
+        Some(Ok(paths)) => findings.extend(overlay(paths, daemon)),
         Some(Err(why)) => {
             let advice = "try a large request between containers of two nodes";
             findings.push(bad(
@@ -74,25 +75,27 @@ fn published(tried: &Result<(), String>, daemon: &DaemonFacts) -> Finding {
             "this host reaches a test port; not tried from outside",
         );
     };
-    // A failure would stop the upgrade of a cluster that serves its outside clients.
-    let verdict = match daemon {
-        DaemonFacts::Absent | DaemonFacts::Alone => Verdict::Failed,
-        DaemonFacts::Forbidden | DaemonFacts::Mute(_) | DaemonFacts::Locked | DaemonFacts::Member(_) => {
-            Verdict::Warning
-        }
-    };
     // The range has the links to all dataplanes. A rule cannot name the link: OUTPUT still sees the one from before the redirection.
-    let advice = "the host's firewall must let it connect to 169.254.64.0/18, and let the answers in. With iptables, as on Oracle \
-        Cloud, run `iptables -I OUTPUT -d 169.254.64.0/18 -j ACCEPT`, and add that rule to the saved ones";
-    bad("publishing", verdict, why, advice)
+    let advice = format!(
+        "the host's firewall must let it connect to {UPLINK_RANGE}, and let the answers in. With iptables, as on Oracle \
+        Cloud, run `iptables -I OUTPUT -d {UPLINK_RANGE} -j ACCEPT`, and add that rule to the saved ones"
+    );
+    bad("publishing", daemon.if_unreached(), why, advice)
 }
 
-/// One finding for each kind of loss. The cause may be on the other host, so none is a failure.
-fn overlay(paths: &[TriedPath]) -> Vec<Finding> {
+/// One finding for each kind of loss. Paths are tried only beside a daemon whose own program fails at them too.
+fn overlay(paths: &[TriedPath], daemon: &DaemonFacts) -> Vec<Finding> {
     if !paths.is_empty() && paths.iter().all(|path| path.loss.is_none()) {
         let detail = "large packets and TCP reach each node whose tasks this host may contact";
         return vec![ok("overlay", detail)];
     }
+    // A healthy node of 0.7 does not answer the trial.
+    let is_unsure = matches!(daemon, DaemonFacts::Member(member) if member.may_have_old_peers);
+    let verdict = if is_unsure {
+        Verdict::Warning
+    } else {
+        Verdict::Failed
+    };
     let kinds = [
         (
             Loss::All,
@@ -130,14 +133,7 @@ fn overlay(paths: &[TriedPath]) -> Vec<Finding> {
             hosts.truncate(NAMED_MAX);
             hosts.push(format!("and {} more", count - NAMED_MAX));
         }
-        (count > 0).then(|| {
-            bad(
-                "overlay",
-                Verdict::Warning,
-                format!("{what} {}", hosts.join(", ")),
-                advice,
-            )
-        })
+        (count > 0).then(|| bad("overlay", verdict, format!("{what} {}", hosts.join(", ")), advice))
     };
     kinds.into_iter().filter_map(finding).collect()
 }
@@ -170,10 +166,10 @@ mod tests {
             }),
             (Verdict::Warning, "lo up", |t| t.lacks_loopback = true),
             (Verdict::Ok, "", |t| lose(t, None)),
-            (Verdict::Warning, "4789/udp", |t| lose(t, Some(Loss::All))),
-            (Verdict::Warning, "vpn.md", |t| lose(t, Some(Loss::All))),
-            (Verdict::Warning, "mtu", |t| lose(t, Some(Loss::Large))),
-            (Verdict::Warning, "ethtool", |t| lose(t, Some(Loss::Tcp))),
+            (Verdict::Failed, "4789/udp", |t| lose(t, Some(Loss::All))),
+            (Verdict::Failed, "vpn.md", |t| lose(t, Some(Loss::All))),
+            (Verdict::Failed, "mtu", |t| lose(t, Some(Loss::Large))),
+            (Verdict::Failed, "ethtool", |t| lose(t, Some(Loss::Tcp))),
         ];
         for (verdict, advice, set) in rows {
             let mut trials = Trials::default();
@@ -184,6 +180,22 @@ mod tests {
                 "{found:?}"
             );
         }
+    }
+
+    #[test]
+    fn a_peer_that_may_be_too_old_to_answer_is_no_failure() {
+        let daemon = DaemonFacts::Member(super::super::checks::MemberFacts {
+            error: String::new(),
+            has_trials: true,
+            may_have_old_peers: true,
+            warnings: Vec::new(),
+            nodes: Ok(Vec::new()),
+            proxy_problems: None,
+            problems: None,
+        });
+        let mut trials = Trials::default();
+        lose(&mut trials, Some(Loss::Tcp));
+        assert_eq!(judge(&trials, &daemon)[0].status, Verdict::Warning);
     }
 
     #[test]
