@@ -177,7 +177,7 @@ pub fn service(s: &Service, networks: &[Arc<Network>], with_defaults: bool) -> V
 fn attached_network(n: &Network) -> Value {
     let driver = json!({"Name": n.spec.driver, "Options": n.spec.options});
     let pools = docker::network(n)["IPAM"]["Config"].take();
-    let shown = json!({
+    let mut shown = json!({
         "Spec": {
             "Name": n.spec.name, "Labels": n.spec.labels, "Scope": "swarm", "DriverConfiguration": driver,
             "Attachable": n.spec.attachable.then_some(true), "Internal": n.spec.internal.then_some(true),
@@ -186,6 +186,10 @@ fn attached_network(n: &Network) -> Value {
         "DriverState": driver,
         "IPAMOptions": {"Driver": {"Name": "default"}, "Configs": pools},
     });
+    if n.spec.ingress {
+        shown["Spec"]["DriverConfiguration"] = json!({});
+        shown["Spec"]["IPAMOptions"] = json!({"Driver": {}});
+    }
     docker::object(n.id.to_string(), n.meta, shown)
 }
 

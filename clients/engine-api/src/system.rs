@@ -103,7 +103,7 @@ pub(crate) async fn info(Extension(daemon): Extension<Daemon>) -> Result<Json<Va
         "Images": images.images.len(), "Warnings": info.warnings, "Swarm": swarm(&info), "SystemTime": time::rfc3339(time::now_ns()),
         "Debug": is_debug,
     });
-    for part in [about_daemon, fixed_facts()] {
+    for part in [about_daemon, fixed_facts(), absent_parts()] {
         if let (Value::Object(shown), Value::Object(part)) = (&mut shown, part) {
             shown.extend(part);
         }
@@ -155,6 +155,11 @@ fn host_facts() -> Value {
         "MemTotal": u64::from(memory.mem_unit) * memory.totalram,
         "CgroupDriver": "cgroupfs", "CgroupVersion": if has_cgroup2 { "2" } else { "1" },
     })
+}
+
+/// Fields that Docker always has, and that rswarm leaves empty. The address of a proxy can contain a password.
+fn absent_parts() -> Value {
+    json!({"GenericResources": null, "HttpProxy": "", "HttpsProxy": "", "NoProxy": "", "KernelMemoryTCP": false})
 }
 
 /// The abilities of rswarm, in the fields that clients expect.

@@ -115,7 +115,7 @@ struct HealthResultJson<'a> {
 /// # Errors
 /// The container has settings that Docker's JSON cannot have.
 pub fn inspection(details: &ContainerDetails, version: Version) -> Result<Value, WireError> {
-    let text = inspection_text(details, None, version)?;
+    let text = plain_text(details, None, version)?;
     let mut shown: Value = serde_json::from_str(&text).expect("the text was written as JSON");
     let fill = |value: Option<&mut Value>, empty: Value| {
         if let Some(value) = value.filter(|value| value.is_null()) {
@@ -139,6 +139,44 @@ pub fn inspection(details: &ContainerDetails, version: Version) -> Result<Value,
 /// # Errors
 /// The container has settings that Docker's JSON cannot have.
 pub fn inspection_text(
+    details: &ContainerDetails,
+    sizes: Option<&Sizes>,
+    version: Version,
+) -> Result<String, WireError> {
+    let text = plain_text(details, sizes, version)?;
+    if !details
+        .container
+        .as_ref()
+        .is_some_and(network_settings::is_of_swarm)
+    {
+        return Ok(text);
+    }
+    let mut shown: Value = serde_json::from_str(&text).expect("the text was written as JSON");
+    use_words_of_swarm(&mut shown);
+    Ok(shown.to_string())
+}
+
+/// Docker shows the settings of a container as its creator wrote them, and Swarm writes some in another way than `docker run`.
+fn use_words_of_swarm(shown: &mut Value) {
+    if shown["Config"]["Volumes"].is_null() {
+        shown["Config"]["Volumes"] = Map::new().into();
+    }
+    let host = &mut shown["HostConfig"];
+    host["Isolation"] = "default".into();
+    for (name, value) in host.as_object_mut().into_iter().flatten() {
+        let is_optional = name == "Devices" || name.starts_with("Blkio") || name.starts_with("Dns");
+        if is_optional && value.as_array().is_some_and(Vec::is_empty) {
+            *value = Value::Null;
+        }
+    }
+    for option in host["SecurityOpt"].as_array_mut().into_iter().flatten() {
+        if option.as_str() == Some("no-new-privileges") {
+            *option = "no-new-privileges=true".into();
+        }
+    }
+}
+
+fn plain_text(
     details: &ContainerDetails,
     sizes: Option<&Sizes>,
     version: Version,
@@ -347,6 +385,21 @@ mod tests {
             assert_eq!(shown.pointer(field), Some(&expected), "{field}");
         }
         assert_eq!(shown["Config"].get("StopSignal"), None);
+    }
+
+    #[test]
+    fn the_api_shows_a_task_in_the_words_of_swarm() {
+        let mut details = details(&[], &[], ImageDefaults::Entrypoint);
+        details.container.as_mut().expect("it has a container").task = "t1".into();
+        let text = inspection_text(&details, None, Version::MAX).expect("the configuration is valid");
+        let shown: Value = serde_json::from_str(&text).expect("the text is JSON");
+        for (field, expected) in [
+            ("/Config/Volumes", json!({})),
+            ("/HostConfig/Isolation", json!("default")),
+            ("/HostConfig/Dns", Value::Null),
+        ] {
+            assert_eq!(shown.pointer(field), Some(&expected), "{field}");
+        }
     }
 
     #[test]

@@ -142,25 +142,28 @@ fn named<'a>(
         aliases.push(short_id);
     }
     EndpointJson {
-        asked: Some(BTreeMap::new()),
-        aliases: Some(aliases),
+        aliases: Some(aliases).filter(|all| !all.is_empty()),
         dns_names,
         ..EndpointJson::default()
     }
 }
 
+/// Whether Swarm would have created this container, and not Compose or a user.
+pub(super) fn is_of_swarm(container: &Container) -> bool {
+    !container.task.is_empty() && container.compose_name.is_empty()
+}
+
 fn shown<'a>(container: &'a Container, endpoint: &'a Endpoint, version: Version) -> EndpointJson<'a> {
     // Swarm chooses the addresses of a task, and asks the engine for them.
-    let is_of_swarm = !container.task.is_empty() && container.compose_name.is_empty();
     let addresses = [
         ("IPv4Address", &*endpoint.address),
         ("IPv6Address", &*endpoint.address6),
     ];
     let asked = addresses
         .into_iter()
-        .filter(|(_, address)| is_of_swarm && !address.is_empty());
+        .filter(|(_, address)| is_of_swarm(container) && !address.is_empty());
     EndpointJson {
-        asked: Some(asked.collect()),
+        asked: Some(asked.collect::<BTreeMap<_, _>>()).filter(|all| !all.is_empty()),
         driver_opts: Some(&endpoint.driver_options).filter(|options| !options.is_empty()),
         gw_priority: endpoint.gw_priority,
         network_id: endpoint.network.clone(),
@@ -201,7 +204,6 @@ pub(super) fn inspected<'a>(
         let mut asked: BTreeMap<_, _> = asked.filter(|(_, address)| !address.is_empty()).collect();
         asked.extend(endpoint.asked.take().unwrap_or_default());
         endpoint.asked = Some(asked).filter(|asked| !asked.is_empty());
-        endpoint.aliases.take_if(|aliases| aliases.is_empty());
         // A link applies to all networks of the container. Docker shows those of `bridge` only in `HostConfig`.
         endpoint.links = links.filter(|links| !links.is_empty() && *name != "bridge");
     }
@@ -217,6 +219,7 @@ pub(super) fn inspected<'a>(
         settings.ports = bindings(&details.ports, exposed);
     }
     if container.pid > 0 {
+        settings.sandbox_id = &container.id;
         // A path that `nsenter --net` takes.
         settings.sandbox_key = format!("/proc/{}/ns/net", container.pid);
     }

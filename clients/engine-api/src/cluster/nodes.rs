@@ -4,6 +4,7 @@ use axum::http::StatusCode;
 use axum::{Extension, Json};
 use model::object::{Cluster, Object};
 use proto::control::spec;
+use proto::host::EventsRequest;
 use proto::identity::digest;
 use proto::types::{self, Kind};
 use serde_json::{Value, json};
@@ -87,6 +88,30 @@ pub(crate) async fn remove(
     Path(id): Path,
     params: Params,
 ) -> Result<StatusCode, ApiError> {
-    daemon.remove(Kind::Node, id, params.is_set("force")).await?;
+    if let Err(error) = daemon
+        .remove(Kind::Node, id.clone(), params.is_set("force"))
+        .await
+        && (error.status != StatusCode::NOT_FOUND || has_left(&daemon, &id).await != Ok(true))
+    {
+        return Err(error);
+    }
     Ok(StatusCode::OK)
+}
+
+/// Whether this manager has seen the node go. Docker keeps a node after `swarm leave`, so scripts remove it next.
+async fn has_left(daemon: &Daemon, node: &str) -> Result<bool, ApiError> {
+    let request = EventsRequest {
+        since_ns: 1,
+        // The event can follow the change by a moment.
+        until_ns: client::time::now_ns() + 500_000_000,
+        filters: Vec::new(),
+    };
+    let mut events = daemon.host().events(request).await?.into_inner();
+    while let Some(event) = events.message().await? {
+        let is_named = event.id == node || event.attributes.get("name").is_some_and(|name| name == node);
+        if is_named && event.kind == "node" && event.action == "remove" {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }

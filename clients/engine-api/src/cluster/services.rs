@@ -1,5 +1,6 @@
 //! Endpoints about services.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use axum::http::{HeaderMap, StatusCode};
@@ -29,6 +30,7 @@ pub(crate) async fn list(
     params: Params,
 ) -> Result<Response, ApiError> {
     let mut networks = None;
+    let mut stand_in = None;
     let mut all = String::from("[");
     for object in daemon.list_wire(Kind::Service, params.filters()?).await? {
         let Some(types::object::Object::Service(service)) = object.object else {
@@ -41,7 +43,20 @@ pub(crate) async fn list(
         if all.len() > 1 {
             all.push(',');
         }
-        all.push_str(&texts.get(service, &daemon, &mut networks).await?);
+        let lacks_address = service.vips.is_empty() && !service.ports.is_empty();
+        let mut text = texts.get(service, &daemon, &mut networks).await?;
+        if lacks_address {
+            if stand_in.is_none() {
+                stand_in = Some(daemon.info().await.unwrap_or_default().node_address);
+            }
+            if let Some(shown) = stand_in
+                .as_deref()
+                .and_then(|node| with_node_address(&text, node))
+            {
+                text = shown.to_string().into();
+            }
+        }
+        all.push_str(&text);
         if params.is_set("status") {
             let status = json!({
                 "RunningTasks": counts.running, "DesiredTasks": counts.desired, "CompletedTasks": tally.completed,
@@ -53,6 +68,20 @@ pub(crate) async fn list(
     }
     all.push(']');
     Ok(json_text(all))
+}
+
+/// A service of the routing mesh with the address of a node in place of a virtual one. Prometheus joins it with the published port, which
+/// works. Traefik would join it with the target port, but skips it because it names no network.
+fn with_node_address(service: &str, node: &str) -> Option<Value> {
+    let address = node.parse::<SocketAddr>().ok()?.ip();
+    let mut shown: Value = serde_json::from_str(service).ok()?;
+    let ports = shown["Endpoint"]["Ports"].as_array()?;
+    let is_in_mesh = ports
+        .iter()
+        .any(|port| port["PublishMode"] == "ingress" && port["HostIP"].is_null());
+    let prefix = if address.is_ipv4() { 32 } else { 128 };
+    shown["Endpoint"]["VirtualIPs"] = json!([{"NetworkID": "", "Addr": format!("{address}/{prefix}")}]);
+    is_in_mesh.then_some(shown)
 }
 
 /// Whether a client gets the image of a service without the digest. Docker adds none to the name of a local build, and Terraform compares

@@ -91,7 +91,11 @@ fn kind_by_cause(calls: &[ApiCall], mismatch: &Mismatch, all: &[Mismatch]) -> Op
     Some(
         if aspect.contains("/PreviousSpec") && calls.iter().rfind(is_about_it).is_some_and(makes_no_version) {
             "the previous spec without a new version".to_owned()
-        } else if expected == "null" && ["<list>", "<object>"].contains(&found.as_str()) && parts.is_empty() {
+        } else if expected == "null"
+            && !aspect.starts_with("containers/")
+            && ["<list>", "<object>"].contains(&found.as_str())
+            && parts.is_empty()
+        {
             "an empty value for null".to_owned()
         } else if found.replace("<address>/20", "<address>/24") == expected
             || aspect.ends_with("/IPPrefixLen") && found == "20"

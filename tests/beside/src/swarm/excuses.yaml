@@ -29,8 +29,8 @@ networks:
   - missing networks/network docker_gwbridge|network ingress
   - missing services/Endpoint/VirtualIPs/network ingress
   - missing tasks/NetworksAttachments/network ingress
+  - extra services/Endpoint/VirtualIPs/ # the address of the manager, without a network
   - a list with only ingress
-  - missing tasks/NetworksAttachments/Network/Spec/IPAMOptions
   - fate of task is kept, not new at a change of ports
   - a network that a part of its name finds
 workers:
@@ -49,20 +49,14 @@ own-fields:
   - extra nodes/Spec/Drain
   - extra nodes/Status/DataPlane|Disk|Unreached|Used
   - extra tasks/Name
-  - extra tasks/NetworksAttachments/Network/Spec/DriverConfiguration/Name
   - extra tasks/Status/Ready
   - default/AllowFrom|Autoscale|AvailableAtStart|Canary|CanaryWeight|DependsOn|JudgesCanaries|Logins|MaxDelay|OnDisconnect|Probe|Strategy
   - default/PostStart|PreStart|PreStop|Priority|ProgressDeadline|Readiness|Rebalance|ResetAfter|Routes|Schedule|StopFirstIsExplicit
   - default/Address|Address6|MonitorIsDefault|SwapBytes
-  - blank containers/Config/Volumes
-  - other containers/HostConfig/SecurityOpt
 engine-parts:
   - blank containers/HostnamePath|HostsPath|ResolvConfPath
-  - blank containers/HostConfig/Isolation
-  - blank containers/NetworkSettings/SandboxID
-  - missing info/CDISpecDirs|Containerd|ContainerdCommit|FirewallBackend|InitBinary|InitCommit|KernelMemoryTCP|RuncCommit
+  - missing info/CDISpecDirs|Containerd|ContainerdCommit|FirewallBackend|InitBinary|InitCommit|RuncCommit
   - missing info/NEventsListener|NFd|NGoroutines
-  - omitted info/GenericResources|HttpProxy|HttpsProxy|NoProxy
   - missing networks/Peers
   - missing networks/Options/com.docker.network.bridge.default_bridge|com.docker.network.bridge.enable_icc
   - missing networks/Options/com.docker.network.bridge.enable_ip_masquerade|com.docker.network.bridge.host_binding_ipv4
