@@ -189,6 +189,8 @@ impl Level {
     /// Lowest level with handovers of published ports, and of a path below another stack's route. An older agent would apply the
     /// rules of one stack to the tasks of another.
     pub const WIDER_HANDOVERS: Self = Self(8);
+    /// A secret records that it has only hashes of given passwords. An older manager would lose that.
+    pub const GIVEN_HASHES: Self = Self(8);
     /// A stopped service holds no port. An older leader would start it beside the service that has taken one.
     pub const FREED_PORTS: Self = Self(8);
     /// The container of a project keeps running when an update changes only its networks. An older agent would not connect it.
@@ -197,6 +199,8 @@ impl Level {
     pub const PROJECT_HOMES: Self = Self(8);
     /// Lowest level at which a service records the paths from which a node renews its copied files. An older manager would lose them.
     pub const NAMED_COPIES: Self = Self(8);
+    /// Lowest level at which a service records the guards that commands have added to its routes. An older manager would lose them.
+    pub const MANUAL_GUARDS: Self = Self(8);
     /// The highest level that this build knows. The lower ones are released, and therefore closed.
     pub const OURS: Self = Self(8);
 

@@ -16,7 +16,7 @@ const STAGES: [(RestoreStage, &str); 3] = [
 ];
 
 messages! {
-    g: m::Generated, w::Generated { wish, random_words, inputs, names, has_outside_data, restore, omits_labels };
+    g: m::Generated, w::Generated { wish, random_words, inputs, names, has_outside_data, restore, omits_labels, is_given };
     r: m::RestoreMark, w::RestoreMark { stage, number, volumes };
     s: m::SecretSpec, w::SecretSpec { name, data, driver; is_template: template }
     write { labels: with_old_labels(s), generated: s.generated.as_ref().map(Into::into) }

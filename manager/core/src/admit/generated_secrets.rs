@@ -159,6 +159,7 @@ pub(super) fn keep_secrets(state: &State, stack: &mut StackSpec) -> Result<Vec<S
         }
         (own.has_outside_data, own.restore) = (is_outside || was.has_outside_data, None);
         own.omits_labels = state.level() >= Level::RELEASES;
+        own.is_given &= state.level() >= Level::GIVEN_HASHES;
         spec.generated = Some(own);
     }
     if let Some(why) = told(&with_removed_users, REMOVED_USERS).or_else(|| told(&outdated, OUTDATED)) {
@@ -256,6 +257,11 @@ fn check_service(
     Ok(())
 }
 
+/// Whether data may depend on a value that nobody has given. A hash of given passwords goes back with them.
+pub(super) fn is_made_up(spec: &SecretSpec) -> bool {
+    spec.generated.as_ref().is_some_and(|own| !own.is_given)
+}
+
 /// Keeps the rollback of a stack from changing generated secrets. A text that only quotes passwords goes back, and gets the present ones. Returns a warning.
 pub(super) fn keep_secrets_in_rollback(state: &State, stack: &mut StackSpec) -> Option<String> {
     let (present, target, mut kept) = (
@@ -265,7 +271,7 @@ pub(super) fn keep_secrets_in_rollback(state: &State, stack: &mut StackSpec) -> 
     );
     let kept_value = |spec: &SecretSpec| {
         let last = present.get(&spec.name).map(|last| &*last.spec);
-        last.filter(|last| last.generated.is_some() || spec.generated.is_some())
+        last.filter(|last| is_made_up(last) || is_made_up(spec))
     };
     let passwords = target
         .iter()
@@ -277,9 +283,7 @@ pub(super) fn keep_secrets_in_rollback(state: &State, stack: &mut StackSpec) -> 
             |(old, _): &&(String, String)| !old.is_empty() && *old != whole && whole.contains(old);
         let inner = Vec::from_iter(passwords.iter().filter(is_inside));
         // Two renderings have given the present value, so nothing else in it is random.
-        let is_text = present
-            .get(&spec.name)
-            .is_none_or(|last| last.spec.generated.is_none());
+        let is_text = present.get(&spec.name).is_none_or(|last| !is_made_up(&last.spec));
         let is_text = is_text && !inner.is_empty();
         if is_text && inner.iter().all(|(old, new)| old == new || needs_no_escape(new)) {
             spec.data = inner
@@ -308,7 +312,7 @@ pub(super) fn keep_secrets_of_service(state: &State, service: &mut Service) -> O
     for used in Arc::make_mut(&mut service.spec).task.secrets_mut() {
         if let Some((was, last)) = state.secret(used.id).zip(secret_named(state, &used.name))
             && (was.is_earlier && last.owner == was.owner)
-            && (last.spec.generated.is_some() || was.spec.generated.is_some())
+            && (is_made_up(&last.spec) || is_made_up(&was.spec))
         {
             used.id = last.id;
             kept.push(used.name.clone());

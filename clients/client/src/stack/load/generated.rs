@@ -86,13 +86,12 @@ pub(crate) fn mark(
         let mut names = how.new_secrets.names.iter();
         let is_meant = !how.is_commit && names.any(|name| how.new_secrets.is_name_of(name, &spec.name));
         let is_named = how.new_secrets.include(&key.name, &key.object);
-        let follows_values = (how.is_commit || !is_named)
-            && key
-                .second
-                .is_some_and(|second| only_hashes(&how.passwords, &spec.data, second, &mut checks_left));
+        let is_given = key
+            .second
+            .is_some_and(|second| only_hashes(&how.passwords, &spec.data, second, &mut checks_left));
         let wish = match is_named {
             _ if spec.generated.is_none() && !key.is_doubtful && !is_meant => continue,
-            _ if follows_values => SecretWish::Rehash,
+            _ if is_given && (how.is_commit || !is_named) => SecretWish::Rehash,
             // The options of a followed repository apply to each commit.
             true if !how.is_commit || key.second.is_none() => SecretWish::Replace,
             true if key.is_derived && !key.is_pem && key.partners(&keys).count() == 1 => SecretWish::Rehash,
@@ -102,7 +101,8 @@ pub(crate) fn mark(
             false => SecretWish::Ask,
         };
         spec.generated = key.second.map(|second| compare(&spec.data, second, &how.inputs));
-        spec.generated.get_or_insert_default().wish = wish;
+        let own = spec.generated.get_or_insert_default();
+        (own.wish, own.is_given) = (wish, is_given);
     }
     Ok(())
 }

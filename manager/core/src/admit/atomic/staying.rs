@@ -8,6 +8,7 @@ use model::spec::{DependencyCondition, Route, ServiceMode, ServiceSpec};
 use model::standing::has_failed;
 use model::task_state::{DesiredState, TaskState};
 
+use crate::admit::generated_secrets::is_made_up;
 use crate::stacks::way_back::{common_place, written_places};
 use crate::stacks::{changes_by_revision, differences, objects_at};
 use crate::state::deploy_records::keeps_version;
@@ -131,7 +132,7 @@ impl StackParting {
             if change.after.as_ref().is_some_and(is_needed) {
                 kept.push(format!("{} {name}", kind.map_or("", Kind::as_str)));
             } else if kind != Some(Kind::Service) || staying.iter().all(|(s, _)| s.name != name) {
-                if matches!(&change.before, Some(Object::Secret(old)) if old.spec.generated.is_none()) {
+                if matches!(&change.before, Some(Object::Secret(old)) if !is_made_up(&old.spec)) {
                     secrets.push(name.clone());
                 }
                 returning.insert((kind, name));

@@ -23,6 +23,12 @@ fn step(sim: &mut Sim, word: &str) {
     let decision = match verb {
         "up" => sim.tries(rendered(value, Keep), false),
         "new" => sim.tries(rendered(value, Replace), false),
+        "hash" => {
+            let mut stack = rendered(value, Rehash);
+            let own = stack.secrets[0].generated.get_or_insert_default();
+            (own.is_given, own.inputs) = (true, value.into());
+            sim.tries(stack, false)
+        }
         "set" => sim.tries(shop("one", value), false),
         "back" => sim.tries_back(value.parse().ok().map(StackPoint::Revision)),
         "db-back" => admit::rollback_service(&sim.state, "shop_db", None, None, sim.now),
@@ -63,6 +69,20 @@ fn only_set_and_new_secrets_change_a_password_and_no_value_is_lost() {
         steps.split(' ').for_each(|word| step(&mut sim, word));
         assert_eq!(values(&sim), wanted, "{steps}");
         assert_eq!(sim.files_of("shop_db").1, wanted[..1], "{steps}");
+    }
+}
+
+#[test]
+fn a_hash_of_given_passwords_goes_back() {
+    for (steps, wanted) in [
+        ("hash:a hash:b back", "a"),
+        ("hash:a hash:b db-back", "a"),
+        ("hash:a hash:b back hash:b", "b"),
+        ("hash:a new:b back", "b"),
+    ] {
+        let mut sim = Sim::new(2);
+        steps.split(' ').for_each(|word| step(&mut sim, word));
+        assert_eq!(sim.files_of("shop_db").1, wanted, "{steps}");
     }
 }
 
