@@ -79,7 +79,7 @@ pub(super) fn check(spec: &ServiceSpec, out: &mut Problems<'_>) {
         let problem = if names.insert(name.clone()) {
             one(spec, route).err()
         } else {
-            Some("the service has this route twice: remove one".into())
+            Some("the service has this route twice: remove one, but keep its login and other rules, which apply to both HTTP and HTTPS".into())
         };
         if let Some(why) = problem {
             let (part, entry) = source(spec, index);

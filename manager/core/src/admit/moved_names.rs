@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use model::object::{Endpoint, Key, Service};
-use model::spec::{NameMode, PortSpec, PublishMode, ServiceSpec};
+use model::spec::{NameMode, PortSpec, Protocol, PublishMode, ServiceMode, ServiceSpec};
 use model::{ServiceId, check};
 
 use super::{Refusal, RefusalKind, owner};
@@ -13,6 +13,8 @@ use crate::allocate::{self, EndpointError};
 use crate::orchestrate::may_run_twice;
 use crate::state::moved_routes::may_answer_ports;
 use crate::state::{Scratch, State};
+
+const GAP: &str = "refuse connections until a task is ready there: to avoid that, start the new service in an earlier deploy";
 
 fn virtual_names(spec: &ServiceSpec) -> impl Iterator<Item = &str> {
     let all = spec.discovery.names.iter();
@@ -104,7 +106,6 @@ pub(super) fn follow(before: &State, scratch: &mut Scratch, stack: &str) -> Resu
     let (was, is) = (named_services(before, stack), named_services(scratch, stack));
     move_addresses(scratch, &was, &is)?;
     move_numbers(scratch, &was, &is)?;
-    let is_ready = |id: ServiceId| before.tasks_of_service(id).any(|task| task.is_ready());
     let mut warnings = changed_own_addresses(before, scratch, stack);
     for old in &was {
         for name in virtual_names(&old.spec) {
@@ -125,22 +126,42 @@ pub(super) fn follow(before: &State, scratch: &mut Scratch, stack: &str) -> Resu
                     "{moves}, and gets another address: restart the clients that resolve it only once"
                 ));
             }
-            let runs_on = scratch.service(old.id).is_none()
-                && may_answer_ports(before, old, new)
-                && may_run_twice(&old.spec.task)
-                && old
-                    .endpoint
-                    .ports
-                    .iter()
-                    .all(|port| port.mode == PublishMode::Ingress);
-            if is_ready(old.id) && !runs_on && !holders.iter().any(|s| is_ready(s.id)) {
+            if has_gap(before, scratch, old, &holders) {
+                warnings.push(format!("{moves}, so its address and published ports {GAP}"));
+            }
+        }
+        for new in is.iter().filter_map(|s| scratch.service(s.id)) {
+            let takes_port = mesh_ports(new).any(|port| mesh_ports(old).any(|held| held == port));
+            if takes_port && !share_name(&old.spec, &new.spec) && has_gap(before, scratch, old, &[new]) {
                 warnings.push(format!(
-                    "{moves}, so its address and published ports refuse connections until a task is ready there: to avoid that, start the new service in an earlier deploy"
+                    "published ports move from service {} to {}, so they {GAP}",
+                    old.spec.name, new.spec.name
                 ));
             }
         }
     }
     Ok(warnings)
+}
+
+/// The ports that a service publishes on all nodes.
+fn mesh_ports(service: &Service) -> impl Iterator<Item = (Protocol, u16)> {
+    let all = service.endpoint.ports.iter();
+    all.filter(|port| port.mode == PublishMode::Ingress)
+        .map(|port| (port.protocol, port.published))
+}
+
+/// Whether no task answers the clients of `old` after they have moved to its `heirs`.
+fn has_gap(before: &State, after: &State, old: &Service, heirs: &[&Arc<Service>]) -> bool {
+    let is_ready = |id: ServiceId| before.tasks_of_service(id).any(|task| task.is_ready());
+    let runs_on = mesh_ports(old).count() == old.endpoint.ports.len()
+        && match after.service(old.id) {
+            Some(left) => !matches!(left.spec.mode, ServiceMode::Replicated { replicas: 0 }),
+            None => may_run_twice(&old.spec.task),
+        };
+    is_ready(old.id)
+        && !heirs
+            .iter()
+            .any(|new| is_ready(new.id) || (runs_on && may_answer_ports(after, old, new)))
 }
 
 /// Warns of each name that gets, loses or changes an address of its own. The address of the service leads to all slots.
@@ -278,7 +299,7 @@ fn move_numbers(scratch: &mut Scratch, was: &[Arc<Service>], is: &[Arc<Service>]
 mod tests {
     use model::Level;
     use model::object::Object;
-    use model::spec::{DiscoveryName, NetworkSpec, Protocol, StackSpec};
+    use model::spec::{DiscoveryName, NetworkSpec, StackSpec};
 
     use super::*;
     use crate::admit::{deploy_stack, rollback_stack};
@@ -296,7 +317,7 @@ mod tests {
         sim
     }
 
-    /// Each service comes with its names, one letter each. Only `f` has a fixed port. A capital is the name of a slot.
+    /// Each service comes with its names, one letter each. `f` and `g` have one fixed port. A capital is the name of a slot.
     /// Returns the warnings.
     fn deploy(sim: &mut Sim, services: &[(&str, &str)], prune: bool) -> Result<String, Refusal> {
         let mut stack = StackSpec {
@@ -331,7 +352,7 @@ mod tests {
                     name: name.into(),
                     protocol: Protocol::Tcp,
                     target: 80,
-                    published: if name == 'f' { 30_081 } else { 0 },
+                    published: if "fg".contains(name) { 30_081 } else { 0 },
                     mode: PublishMode::Ingress,
                     host_ip: String::new(),
                     proxy: false,
@@ -399,6 +420,22 @@ mod tests {
         assert!(warnings.contains("another address"));
         assert_eq!((behind(&sim, "w").ports, behind(&sim, "x")), (w.ports, x));
         assert!(behind(&sim, "z").ports[0].published > y.ports[0].published);
+    }
+
+    #[test]
+    fn a_port_that_moves_is_handed_over_or_warned_of() {
+        for (services, is_handed_over) in [
+            (&[("a", ""), ("slow", "f")][..], true),
+            (&[("a", ""), ("slow", "g")][..], false),
+            (&[("slow", "g")][..], false),
+        ] {
+            let mut sim = Sim::new(1);
+            deploy(&mut sim, &[("a", "f")], true).unwrap();
+            let warnings = deploy(&mut sim, services, true).unwrap();
+            let open = sim.state.services().flat_map(|s| s.open_handovers()).count();
+            assert_eq!(open, usize::from(is_handed_over), "{services:?}");
+            assert_eq!(warnings.contains(GAP), !is_handed_over, "{services:?}");
+        }
     }
 
     #[test]

@@ -85,12 +85,10 @@ fn handover_of_ports(
     changed: &[ServiceId],
     new: &Service,
 ) -> Option<RouteHandover> {
-    let candidates = changed
+    let old = changed
         .iter()
-        .filter(|id| **id == new.id || after.service(**id).is_none());
-    let old = candidates
         .filter_map(|id| before.service(*id))
-        .find(|old| may_answer_ports(before, old, new))?;
+        .find(|old| may_answer_ports(after, old, new))?;
     let known = old.open_handovers().find(|known| known.is_of_ports());
     let from = known.map_or(old.id, |known| known.from);
     (from != new.id).then(|| RouteHandover::new(from, &Route::default()))
@@ -98,8 +96,8 @@ fn handover_of_ports(
 
 /// Whether `new` has the names, addresses and published ports of `old`, so that the tasks of either can answer. Nodes do not know the
 /// `allow_from` of a removed service.
-pub(crate) fn may_answer_ports(state: &State, old: &Service, new: &Service) -> bool {
-    state.level() >= Level::WIDER_HANDOVERS
+pub(crate) fn may_answer_ports(after: &State, old: &Service, new: &Service) -> bool {
+    after.level() >= Level::WIDER_HANDOVERS
         && !new.spec.discovery.names.is_empty()
         && new
             .endpoint
@@ -111,6 +109,9 @@ pub(crate) fn may_answer_ports(state: &State, old: &Service, new: &Service) -> b
         && old.endpoint.vips == new.endpoint.vips
         && old.endpoint.ports == new.endpoint.ports
         && old.spec.allow_from.is_none()
+        && after
+            .service(old.id)
+            .is_none_or(|left| left.spec.allow_from.is_none())
         && new.spec.allow_from.is_none()
 }
 
