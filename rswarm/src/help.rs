@@ -80,15 +80,20 @@ pub(crate) fn with_suggestion<C: CommandFactory>(mut answer: Error, words: &[OsS
         }
         _ => return answer,
     };
+    // Helm has `get values`.
+    let (group, name) = match name == "get" && words.get(2).is_some_and(|word| word == "values") {
+        true => ("stack", "values"),
+        false => ("swarm", name.as_str()),
+    };
     let mut program = C::command();
     program.build();
     let found = program
-        .find_subcommand("swarm")
-        .and_then(|swarm| swarm.find_subcommand(&name));
+        .find_subcommand(group)
+        .and_then(|parent| parent.find_subcommand(name));
     if found.is_some_and(|command| !command.is_hide_set()) {
         answer.insert(
             ContextKind::SuggestedSubcommand,
-            ContextValue::String(format!("swarm {name}")),
+            ContextValue::String(format!("{group} {name}")),
         );
     }
     answer

@@ -19,12 +19,12 @@ fn has_any(text: &str, parts: &str) -> bool {
 
 pub(super) fn check_all(object: KubeObject<'_>) {
     for (key, field) in object.annotations().entries() {
-        check(key, field);
+        check(key, field, "");
     }
 }
 
-/// Reports an annotation that has no effect here.
-pub(super) fn check(key: &str, field: Field<'_>) {
+/// Reports an annotation that has no effect here. A refusal ends with `other_way`.
+pub(super) fn check(key: &str, field: Field<'_>, other_way: &str) {
     if field.is_empty() || BOOKKEEPING.split(' ').any(|start| key.starts_with(start)) {
         return;
     }
@@ -35,9 +35,9 @@ pub(super) fn check(key: &str, field: Field<'_>) {
         || has_any(key, PRIVATE)
         || (is_setting && has_any(field.or_empty(), PRIVATE))
     {
-        field.problem(
-            "is not supported, and may protect something: remove it if the application is safe without it",
-        );
+        field.problem(&format!(
+            "is not supported, and may protect something: remove it if the application is safe without it{other_way}"
+        ));
     } else {
         field.warn("ignored: rswarm does not know this annotation");
     }

@@ -74,6 +74,8 @@ const KINDS: &[(&str, &str, KindRule)] = &[
     ),
 ];
 
+const OF_TRAEFIK: &str = "rswarm does not read the kinds of Traefik: write an Ingress, with its login and other rules in the annotation rswarm.ingress.kubernetes.io/route";
+
 /// The APIs and kinds of which a chart is told. It would leave its certificates to a cert-manager that does not exist.
 pub fn served_kinds() -> impl Iterator<Item = (&'static str, &'static str)> {
     let rows = KINDS
@@ -150,6 +152,7 @@ pub(super) fn objects<'a>(
             Some(Unneeded) if has_token && !object.root.get("rules").is_empty() => refuse(WANTS_API),
             Some(Unneeded) => object.root.harmless(object.kind),
             Some(Refused(why)) => refuse(why),
+            None if object.root.get("apiVersion").or_empty().starts_with("traefik.") => refuse(OF_TRAEFIK),
             None => match nearest(object.kind, KINDS.iter().flat_map(|row| row.1.split(' ')))
                 .filter(|near| *near != object.kind)
             {

@@ -67,6 +67,10 @@ pub(super) fn read<'a>(object: KubeObject<'a>, draft: &mut StackDraft<'a>) -> Ng
         all.is_true("use-regex") || rewrite.is_some(),
         all.is_true("force-ssl-redirect") || has_secure_router,
     );
+    let other_way = format!(
+        ", or replace it by keys of a route, such as auth or allow, in the annotation {}",
+        route_annotation::KEY
+    );
     for (key, field) in all.0 {
         if key
             .strip_prefix(PREFIX)
@@ -74,7 +78,7 @@ pub(super) fn read<'a>(object: KubeObject<'a>, draft: &mut StackDraft<'a>) -> Ng
         {
             field.warn("ignored: rswarm's proxy has no such setting");
         } else {
-            annotations::check(key, field);
+            annotations::check(key, field, &other_way);
         }
     }
     NginxSettings {

@@ -7,7 +7,7 @@ use crate::problem::Report;
 use crate::yaml;
 
 /// Older releases refuse a key with the word `ingress`, so they never serve a site without its login.
-const KEY: &str = "rswarm.ingress.kubernetes.io/route";
+pub(super) const KEY: &str = "rswarm.ingress.kubernetes.io/route";
 /// Bounds the annotation, which each path of the Ingress copies.
 const BYTES_MAX: usize = 8 << 10;
 

@@ -23,6 +23,11 @@ pub(super) fn take(unread: &mut Vec<(&str, Field<'_>)>) -> bool {
                 needs_tls |= names.contains(&"websecure");
                 plain = names.contains(&"web").then_some(*field);
             }
+            Some("priority") => field
+                .warn("ignored: the route with the longest path answers, with only its own login and rules"),
+            None if *key == "ingress.kubernetes.io/ssl-redirect" && field.or_empty() == "false" => {
+                field.warn("ignored: a host with TLS always redirects HTTP to HTTPS");
+            }
             Some(_) | None => return true,
         }
         false

@@ -114,6 +114,17 @@ fn the_annotations_of_traefik_and_of_rswarm_have_their_effect_or_are_refused() {
         (ENTRY, "websecure", Ok("tls: auto")),
         (ENTRY, "web,websecure", Ok("always redirects")),
         (ENTRY, "websecure,lan", Err("may protect something")),
+        (
+            "traefik.ingress.kubernetes.io/router.priority",
+            "10",
+            Ok("longest path"),
+        ),
+        (
+            "ingress.kubernetes.io/ssl-redirect",
+            "false",
+            Ok("always redirects"),
+        ),
+        ("ingress.kubernetes.io/ssl-redirect", "true", Err(OWN)),
         (OWN, "auth: {use: staff}", Ok("use: staff")),
         (OWN, "auth: {basic: cert/auth}", Ok("basic: cert.auth")),
         (OWN, "auth: {basic: cert/none}", Err("with the key none")),
