@@ -247,8 +247,9 @@ classify! {
     types::Service {
         id, meta, spec, spec_version, previous_spec, update, ports, vips, name_vips, status, previous_version, made, history, scaled,
         repeated_version, owner, job, tally, is_asleep, is_stopped, started_at_ms, oldest_revision, route_handovers, earlier_authorities, login_moves,
-        restart_version, stop_timeout, is_health_rule_known, unbudgeted_version, has_added_replicas, shared_ports, named_copies: nothing
+        manual_guards, restart_version, stop_timeout, is_health_rule_known, unbudgeted_version, has_added_replicas, shared_ports, named_copies: nothing
     }
+    types::ManualGuard { route, is_login }
     types::StopTimeout { grace_ns, spec_version }
     types::NameVip { name, network, ip }
     types::LoginMove { is_of_route, name, url, earlier_url, earlier_service, earlier_headers, has_failed }

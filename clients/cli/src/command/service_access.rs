@@ -2,7 +2,7 @@
 
 use client::stack::Disk;
 use deploy::grammar;
-use model::spec::{Route, RouteAuth, RouteTls, ServiceSpec};
+use model::spec::{Route, RouteAuth, RouteProtocol, RouteTls, ServiceSpec};
 
 use crate::client::Fail;
 
@@ -53,7 +53,7 @@ impl AccessArgs {
 #[command(next_display_order = None)]
 pub(super) struct AccessChanges {
     /// Add a route, as --route of `rswarm service create`; it replaces a route with the same host and path. The port with its protocol,
-    /// the login and the allow of that route stay if you give none. To drop them, give --route-rm too (repeatable)
+    /// the tls, the login and the allow of that route stay if you give none. To drop them, give --route-rm too (repeatable)
     #[arg(long, value_name = "HOST[/PATH][,FIELD]", value_parser = AddedRoute::parse)]
     route_add: Vec<AddedRoute>,
     /// Remove a route (repeatable)
@@ -127,6 +127,8 @@ struct AddedRoute {
     route: Route,
     /// Whether a field says how the proxy speaks to the tasks, even if it names the default.
     names_protocol: bool,
+    /// The same for how clients speak to the proxy.
+    names_tls: bool,
 }
 
 impl AddedRoute {
@@ -137,12 +139,19 @@ impl AddedRoute {
             names_protocol: fields
                 .iter()
                 .any(|(key, _)| key == "protocol" || key.starts_with("task_tls")),
+            names_tls: fields.iter().any(|(key, _)| key == "tls" || key == "tls_secret"),
         })
     }
 
-    /// A route loses its port, login or `allow` only by words that say so.
+    /// A route loses its port, `tls`, login or `allow` only by words that say so.
     fn in_place_of(&self, old: &Route) -> Route {
         let mut new = self.route.clone();
+        if !self.names_tls {
+            new.tls.clone_from(&old.tls);
+        }
+        if new.tls == RouteTls::Passthrough && !self.names_protocol {
+            new.protocol = RouteProtocol::Tcp;
+        }
         if new.port == 0 && new.redirect_to.is_empty() {
             if self.names_protocol || [&new.tls, &old.tls].contains(&&RouteTls::Passthrough) {
                 new.port = old.port;
@@ -234,6 +243,22 @@ mod tests {
                 format!("{} {:?}", Vec::from_iter(routes).join(" "), spec.allow_from)
             });
             assert_eq!(got.as_deref(), wanted, "{flags}");
+        }
+    }
+
+    #[test]
+    fn a_replaced_route_keeps_its_tls() {
+        for (old, added, wanted) in [
+            ("a,tls=off,maintenance", "a,login=b", "a,tls=off,login=b"),
+            ("a,tls=off", "a,tls=auto", "a"),
+            ("a,tls=off", "a,tls_secret=b", "a,tls_secret=b"),
+            ("a,tls_secret=b", "a,sticky", "a,tls_secret=b,sticky"),
+            ("a,tls=passthrough", "a,port=82", "a,tls=passthrough,port=82"),
+        ] {
+            let new = AddedRoute::parse(added)
+                .unwrap()
+                .in_place_of(&parse_route(old).unwrap());
+            assert_eq!(new, parse_route(wanted).unwrap(), "{old}, then {added}");
         }
     }
 

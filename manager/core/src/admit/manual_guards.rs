@@ -1,89 +1,149 @@
-//! Keeps a deploy or a stack's rollback from dropping a login or an `allow` that a command has added to a route.
+//! Records each login and `allow` that a command adds to a route, and keeps deploys and rollbacks of stacks from dropping it.
 
-use model::object::{ObjectKind, RevisionKind, Service, SourceRole};
-use model::spec::{Route, StackSpec};
+use std::collections::{BTreeMap, BTreeSet};
+
+use model::object::{ManualGuard, RevisionKind, Service};
+use model::spec::{Route, ServiceSpec, StackSpec};
+use model::{Level, ServiceId};
 
 use super::Refusal;
 use crate::network::routes::reach::RevisionRoutes;
-use crate::network::routes::service_named;
-use crate::stacks;
-use crate::state::{State, stack_of_service};
+use crate::state::{Scratch, State, stack_of_service};
 
-/// Tells whether a route has one kind of guard.
-type HasGuard = fn(&Route) -> bool;
+fn has_guard(route: &Route, is_login: bool) -> bool {
+    if is_login {
+        route.auth.is_some()
+    } else {
+        !route.allow.is_empty()
+    }
+}
 
-const GUARDS: [(&str, HasGuard); 2] = [
-    ("auth", |route| route.auth.is_some()),
-    ("allow", |route| !route.allow.is_empty()),
-];
+fn guards_of(spec: &ServiceSpec) -> BTreeSet<ManualGuard> {
+    let mut all = BTreeSet::new();
+    for is_login in [true, false] {
+        let guarded = spec.routes.iter().filter(|route| has_guard(route, is_login));
+        all.extend(
+            guarded
+                .map(Route::name)
+                .map(|route| ManualGuard { route, is_login }),
+        );
+    }
+    all
+}
 
-/// Refuses files that omit such a guard. They may replace it, end its route, or drop a guard that they have had themselves.
-pub(super) fn check(state: &State, stack: &StackSpec, prune: bool) -> Result<(), Refusal> {
-    let name = stack.namespace.as_str();
-    for service in state.services().filter(|s| stack_of_service(s) == Some(name)) {
-        for (key, has) in GUARDS {
-            let opened = service.spec.routes.iter().find(|was| {
-                has(was)
-                    && !stack.opens_routes.contains(&was.name())
-                    && successor(state, stack, prune, service, was)
-                        .is_some_and(|now| now.redirect_to.is_empty() && !has(&now))
-                    && is_manual(state, name, &was.name(), has)
-            });
-            if let Some(route) = opened.map(Route::name) {
-                return Err(Refusal::invalid(format!(
-                    "stack {name} was not changed: a command has given `{key}` to the route {route}, and this version lacks it. Write it in the files, and deploy them; an Ingress takes it in the annotation rswarm.ingress.kubernetes.io/route. To open the route, add `--open-route '{route}'`. For git or the console, first replace the route with --route-rm and --route-add of `rswarm service update {}`",
-                    service.spec.name
-                )));
-            }
+/// Records the guards that a command has added to a service, and forgets those that it has left out.
+pub(super) fn record(before: &State, scratch: &mut Scratch, id: ServiceId) {
+    let Some(new) = scratch.service(id) else { return };
+    let old = before.service(id);
+    if before.level() < Level::MANUAL_GUARDS || old.is_some_and(|old| old.spec.routes == new.spec.routes) {
+        return;
+    }
+    let known = old.map(|old| guards_of(&old.spec)).unwrap_or_default();
+    let mut manual = Vec::from_iter(guards_of(&new.spec));
+    manual.retain(|guard| !known.contains(guard) || new.manual_guards.contains(guard));
+    if manual != new.manual_guards {
+        scratch.edit_service(id, |s| s.manual_guards = manual);
+    }
+}
+
+/// What a deploy or rollback says about guards.
+pub(super) struct GuardRequest {
+    stack: String,
+    /// The guards in the files. They belong to the files from now on.
+    written: BTreeSet<ManualGuard>,
+    /// The routes of `--open-route`.
+    opened: Vec<String>,
+}
+
+impl GuardRequest {
+    pub(super) fn of(stack: &StackSpec, kind: RevisionKind) -> Self {
+        // The specs of a rollback, and of an edit in the console, include the changes of commands.
+        let is_from_files =
+            kind == RevisionKind::Deploy && stack.source.as_ref().is_none_or(|source| !source.is_edited);
+        let specs = stack.services.iter().filter(|_| is_from_files);
+        Self {
+            stack: stack.namespace.clone(),
+            written: specs.flat_map(guards_of).collect(),
+            opened: stack.opens_routes.clone(),
         }
     }
-    Ok(())
+
+    /// Checks the result of the request, also in the services from which it takes routes, and updates their records.
+    /// `restored` has the records of the versions to which services return, by the names of these services.
+    pub(super) fn settle(
+        &self,
+        before: &State,
+        scratch: &mut Scratch,
+        restored: &BTreeMap<String, Vec<ManualGuard>>,
+    ) -> Result<(), Refusal> {
+        let own = before
+            .services()
+            .filter(|s| stack_of_service(s) == Some(self.stack.as_str()));
+        let ids = BTreeSet::from_iter(own.map(|s| s.id).chain(scratch.touched_services()));
+        let services = Vec::from_iter(ids.iter().filter_map(|id| scratch.service(*id).cloned()));
+        let present = BTreeSet::from_iter(services.iter().flat_map(|s| guards_of(&s.spec)));
+        let added = Vec::from_iter(services.iter().flat_map(|s| added_routes(before, s)));
+        // Nobody could give a flag to the way back of `--atomic`.
+        let may_refuse = scratch.occasion.kind != RevisionKind::WayBack;
+        for old in ids.iter().filter_map(|id| before.service(*id)) {
+            for guard in &old.manual_guards {
+                if may_refuse
+                    && !present.contains(guard)
+                    && !self.opened.contains(&guard.route)
+                    && let Some(open) = open_route(old, guard, scratch, &added)
+                {
+                    return Err(self.refusal(guard, &open));
+                }
+            }
+        }
+        for service in services {
+            let earlier = restored.get(&service.spec.name).into_iter().flatten();
+            let all = BTreeSet::from_iter(service.manual_guards.iter().chain(earlier).cloned());
+            let manual = Vec::from_iter(all.into_iter().filter(|guard| {
+                !self.written.contains(guard)
+                    && (present.contains(guard) || !self.opened.contains(&guard.route))
+            }));
+            if manual != service.manual_guards {
+                scratch.edit_service(service.id, |s| s.manual_guards = manual);
+            }
+        }
+        Ok(())
+    }
+
+    fn refusal(&self, guard: &ManualGuard, open: &str) -> Refusal {
+        let (stack, route) = (&self.stack, &guard.route);
+        let key = if guard.is_login { "auth" } else { "allow" };
+        Refusal::invalid(format!(
+            "stack {stack} was not changed: a command has given `{key}` to the route {route}, and this version serves {open} without it. Write it in the files, and deploy them; an Ingress takes it in the annotation rswarm.ingress.kubernetes.io/route. To drop it, add `--open-route '{route}'`. For git or the console, first replace the route with --route-rm and --route-add of `rswarm service update`"
+        ))
+    }
 }
 
-/// The route that gets the requests of `was` after the deploy: its namesake, or else a wider route to the same program.
-fn successor(state: &State, stack: &StackSpec, prune: bool, owner: &Service, was: &Route) -> Option<Route> {
-    let may_be_renamed =
-        (prune || stack.release.is_some()) && stack.services.iter().all(|spec| spec.name != owner.spec.name);
-    let serving = stack.services.iter().filter_map(|spec| {
-        let route = RevisionRoutes::of(spec).serving(was)?.clone();
-        let is_same_program =
-            spec.name == owner.spec.name || (may_be_renamed && service_named(state, &spec.name).is_none());
-        (is_same_program || route.name() == was.name()).then_some(route)
-    });
-    serving.max_by_key(|route| (route.host == was.host, route.path.len(), route.exact))
+/// The routes that lead to the tasks of a service, and did not before.
+fn added_routes(before: &State, service: &Service) -> Vec<Route> {
+    let old = before
+        .service(service.id)
+        .map(|old| RevisionRoutes::of(&old.spec));
+    let known = BTreeSet::from_iter(old.iter().flat_map(RevisionRoutes::forwarding).map(Route::name));
+    let mut routes = service.spec.effective_routes().into_owned();
+    routes.retain(|route| route.redirect_to.is_empty() && !known.contains(&route.name()));
+    routes
 }
 
-/// Whether the history proves that a command has added the guard, and that no files have had it since.
-fn is_manual(state: &State, stack: &str, route: &str, has: HasGuard) -> bool {
-    let Some(record) = state.stack(stack) else {
-        return false;
+/// The name of a route that lacks a lost guard, and may lead to what it has protected: the route of the same service that gets its
+/// requests, or any added one, since hosts, paths and services can all be renamed.
+fn open_route(old: &Service, guard: &ManualGuard, after: &State, added: &[Route]) -> Option<String> {
+    let is_open = |route: &&Route| route.redirect_to.is_empty() && !has_guard(route, guard.is_login);
+    let is_namesake = |route: &&Route| route.redirect_to.is_empty() && route.name() == guard.route;
+    let Some(was) = old.spec.routes.iter().find(is_namesake) else {
+        // An earlier deploy has ended the route.
+        return added.iter().filter(is_namesake).find(is_open).map(Route::name);
     };
-    let is_guarded = |service: &Service| {
-        service
-            .spec
-            .routes
-            .iter()
-            .any(|own| has(own) && own.name() == route)
-    };
-    let newest_first = record.history.iter().rev();
-    newest_first
-        .take_while(|revision| {
-            // A rollback and the hooks of an upgrade have a release too, but take no routes from files.
-            let is_upgrade = revision.release.as_ref().is_some_and(|own| !own.is_unfinished)
-                && record
-                    .result(revision.number)
-                    .is_none_or(|result| result.kind == RevisionKind::Deploy);
-            revision.source_role == SourceRole::Bypassed && !is_upgrade
-        })
-        .find(|revision| {
-            let before = stacks::objects_at(state, record, revision.number.saturating_sub(1));
-            revision.number > record.oldest
-                && !before
-                    .into_values()
-                    .filter_map(Service::of)
-                    .any(|s| is_guarded(&s))
-        })
-        .filter(|revision| !revision.is_automatic)
-        .and_then(|revision| record.result(revision.number))
-        .is_some_and(|result| result.kind == RevisionKind::Other)
+    // A rollback of the service has dropped the guard already.
+    if is_open(&was) {
+        return None;
+    }
+    let own = after.service(old.id).map(|new| RevisionRoutes::of(&new.spec));
+    let serving = own.as_ref().and_then(|routes| routes.serving(was));
+    serving.into_iter().chain(added).find(is_open).map(Route::name)
 }

@@ -48,6 +48,7 @@ pub fn create_service(
     mounts::check_agreement(&scratch, [id], &mut warnings)?;
     protection::check(state, &scratch, &[id], &mut warnings)?;
     route::check(state, &scratch, &[id], &mut warnings)?;
+    super::manual_guards::record(state, &mut scratch, id);
     Ok(Admitted {
         warnings,
         ..Admitted::new(scratch, vec![Key::Service(id)])
@@ -299,6 +300,7 @@ pub fn update_service(
     mounts::check_agreement(&scratch, [id], &mut warnings)?;
     protection::check(state, &scratch, &[id], &mut warnings)?;
     route::check(state, &scratch, &[id], &mut warnings)?;
+    super::manual_guards::record(state, &mut scratch, id);
     Ok(Admitted {
         warnings,
         ..Admitted::new(scratch, vec![Key::Service(id)])

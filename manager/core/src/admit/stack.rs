@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use ipnet::IpNet;
 use model::ids::IdSource;
-use model::object::{Key, Network, Object, ObjectKind, RevisionKind, STACK_HISTORY_BYTES, Service};
+use model::object::{
+    Key, ManualGuard, Network, Object, ObjectKind, RevisionKind, STACK_HISTORY_BYTES, Service,
+};
 use model::spec::{
     DeployPhase, Family, HOST_NETWORK, NetworkSpec, PROJECT_FILE_LABEL, PortSpec, Reading,
     STACK_SOURCE_BYTES, ServiceMode, ServiceSpec, StackSource, StackSpec, Starts, check_name,
@@ -78,7 +80,6 @@ pub(super) fn deploy_part(
     externals(state, &stack)?;
     super::releases::admit(state, &mut stack)?;
     let left_behind = super::planner::admit_deploy(state, &mut stack, prune)?;
-    super::manual_guards::check(state, &stack, prune)?;
     let mut change = StackUpdate::new(state, stacks::way_back::DEPLOY);
     change.scratch.occasion.kind = RevisionKind::Deploy;
     change.warnings = super::generated_secrets::keep_secrets(state, &mut stack)?;
@@ -258,6 +259,8 @@ pub(super) struct StackUpdate<'a> {
     pub(super) warnings: Vec<String>,
     /// The services that get new tasks in any case, each with whether the user asked for it.
     pub(super) again: BTreeMap<String, bool>,
+    /// The manual guards of the versions to which services return, by the names of these services.
+    pub(super) restored_guards: BTreeMap<String, Vec<ManualGuard>>,
     /// The secrets and configs that no prune removes.
     spared: Vec<Key>,
 }
@@ -273,6 +276,7 @@ impl<'a> StackUpdate<'a> {
             changes: Vec::new(),
             warnings: Vec::new(),
             again: BTreeMap::new(),
+            restored_guards: BTreeMap::new(),
             spared: Vec::new(),
         }
     }
@@ -366,6 +370,7 @@ impl<'a> StackUpdate<'a> {
             .collect();
         let dropped = super::releases::dropped(self.state, &stack);
         let goes = |name: &str| prune || dropped.contains(&name.to_owned());
+        let guards = super::manual_guards::GuardRequest::of(&stack, self.scratch.occasion.kind);
         let namespace = stack.namespace;
         for spec in stack.networks {
             if is_project {
@@ -472,6 +477,7 @@ impl<'a> StackUpdate<'a> {
             )?;
             self.warnings.extend(lost);
         }
+        guards.settle(self.state, &mut self.scratch, &self.restored_guards)?;
         if let Some(facts) = &stack.facts {
             super::first_home::choose(&mut self.scratch, &facts.services);
         }

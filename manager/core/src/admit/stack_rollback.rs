@@ -241,7 +241,6 @@ pub fn rollback_with(
     for service in services {
         restore_service(&mut change, &objects, &service, &mut stack);
     }
-    super::manual_guards::check(state, &stack, true)?;
     super::claim_sizes::keep_in_rollback(state, &mut stack);
     super::planner::admit_rollback(state, stack.clone(), number)?;
     change
@@ -319,6 +318,9 @@ pub(super) fn restore_service(
     {
         change.remove(&present);
     }
+    change
+        .restored_guards
+        .insert(spec.name.clone(), service.manual_guards.clone());
     // In a request, this number would ask for new tasks.
     spec.task.force_update = 0;
     stack.services.push(spec);

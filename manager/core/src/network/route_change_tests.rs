@@ -1122,8 +1122,17 @@ fn files_drop_only_their_own_guards() {
         } else {
             deploy(&mut sim, vec![closed.clone()]);
         }
+        let (mut narrow, mut elsewhere) = (open.clone(), open.clone());
+        narrow.routes[0].path = "/api".into();
+        elsewhere.routes[0].host = "new.test".into();
+        let mut taker = stack_of("t", routed("t_web", "a", &[80]));
+        taker.takes_routes = true;
+        let taken = admit::deploy_stack(&sim.state, taker, true, sim.now, &mut sim.ids);
+        assert_eq!(taken.is_err(), is_manual);
         for (next, is_refused) in [
             (open, is_manual),
+            (narrow, is_manual),
+            (elsewhere, is_manual),
             (routed("s_renamed", "a", &[80]), is_manual),
             (routed("web", "a", &[]), false),
             (closed, false),
@@ -1139,6 +1148,38 @@ fn files_drop_only_their_own_guards() {
             let back = admit::rollback_with(&sim.state, "s", None, &options, sim.now, &mut sim.ids);
             assert_eq!(back.is_err(), is_refused, "{named}");
         }
+    }
+}
+
+#[test]
+fn a_guard_is_manual_until_files_have_it() {
+    let close = |s: &mut ServiceSpec| s.routes[0].allow = vec!["10.0.0.0/8".parse().unwrap()];
+    let open = routed("web", "a", &[80]);
+    let mut closed = routed("web", "b", &[80]);
+    close(&mut closed);
+    for (name, between, goes_back, is_refused) in [
+        ("other files", routed("s_other", "a", &[]), false, true),
+        ("no route", routed("web", "a", &[]), false, true),
+        ("written", closed.clone(), false, false),
+        ("written and undone", closed, true, true),
+    ] {
+        let mut sim = Sim::new(2);
+        deploy(&mut sim, vec![open.clone()]);
+        sim.update(close);
+        let decision = admit::deploy_stack(&sim.state, stack_of("s", between), false, sim.now, &mut sim.ids);
+        sim.admit(decision);
+        if goes_back {
+            let back = admit::rollback_stack(&sim.state, "s", None, sim.now, &mut sim.ids);
+            sim.admit(back);
+        }
+        let answer = admit::deploy_stack(
+            &sim.state,
+            stack_of("s", open.clone()),
+            false,
+            sim.now,
+            &mut sim.ids,
+        );
+        assert_eq!(answer.is_err(), is_refused, "{name}");
     }
 }
 

@@ -152,5 +152,10 @@ fn without_history(service: &Service) -> usize {
         let paths = paths.map(|own| ITEM_BYTES + own.companion.len() + own.source.len() + own.target.len());
         ITEM_BYTES + named.origin.folder.len() + named.task.encoded_size() + paths.sum::<usize>()
     });
-    SERVICE_BYTES + specs + copies + items * ITEM_BYTES + service.endpoint.ports.encoded_size()
+    let guards: usize = service
+        .manual_guards
+        .iter()
+        .map(|guard| ITEM_BYTES + guard.route.len())
+        .sum();
+    SERVICE_BYTES + specs + copies + guards + items * ITEM_BYTES + service.endpoint.ports.encoded_size()
 }
