@@ -65,7 +65,7 @@ use crate::volumes::admission::protection;
 pub use attachment::{AttachRequest, attach_container, detach_container};
 pub use balancer::{BalancerChanges, new_default_certificate};
 pub use cluster::{ClusterChanges, ClusterRequest, EXPIRY_DEFAULT, init_cluster, update_cluster};
-pub use copied_files::{is_renewed_by_node, outdated_copies, switch_with_copies};
+pub use copied_files::{is_renewed_by_node, keep_named_copies, outdated_copies, switch_with_copies};
 pub use docker_deploy::{join_docker_deploy, version_of_same_spec};
 pub use floating::end_floating_trial;
 pub use hook_jobs::{has_failed_hook, is_installed};

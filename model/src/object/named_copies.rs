@@ -8,7 +8,7 @@ use crate::{NodeId, Timestamp};
 pub struct NamedCopies {
     /// Where the files are.
     pub origin: CopyOrigin,
-    /// The containers of that deploy. Others get no later files.
+    /// The containers of that deploy, with an administrator's later updates. Others get no later files.
     pub task: TaskSpec,
 }
 
@@ -47,6 +47,8 @@ pub struct CopyRenewal {
     pub origin: CopyOrigin,
     /// The numbers of the specs whose tasks get them.
     pub revisions: Vec<u64>,
-    /// When a rollback or a restart has chosen the stored copies. Only a path that has changed since then replaces them.
+    /// When a rollback has chosen the stored copies. Only a path that has changed since then replaces them.
     pub held_since: Option<Timestamp>,
+    /// When the service got the stored copies. An empty folder that has not changed since then is the mount point of a missing disk.
+    pub stored_at: Option<Timestamp>,
 }

@@ -30,7 +30,7 @@ checked_messages! {
     c: m::NamedCopies, w::NamedCopies { origin, task };
     c: m::CopyOrigin, w::CopyOrigin { node, folder, owner, paths };
     c: m::CopiedPath, w::CopiedPath { companion, source, target, is_folder, keeps_access };
-    c: m::CopyRenewal, w::CopyRenewal { origin, revisions; held_since: held_since_ms };
+    c: m::CopyRenewal, w::CopyRenewal { origin, revisions; held_since: held_since_ms, stored_at: stored_at_ms };
 
     g: m::ManualGuard, w::ManualGuard { route, is_login };
     s: m::Service, w::Service {

@@ -200,7 +200,8 @@ fn node_renews_copies(bed: &Bed, folder: &Path) -> Outcome {
         &bed.ok(1, "exec front-proxy-1 cat /conf/edited /conf/new")?,
         "valid-moved",
     )?;
-    typed(bed, 1, folder, "compose exec proxy cat /conf/removed", 1)?;
+    let said = typed(bed, 1, folder, "compose exec proxy cat /conf/removed", 1)?;
+    equal("a warning after the renewal", said.contains("copy"), false)?;
     bed.ok(1, "exec -d front-proxy-1 busybox touch /crash")?;
     until("the new program has read the edit", PATIENCE, || {
         let first = bed.ok(1, "exec front-proxy-1 cat /first").unwrap_or_default();

@@ -9,6 +9,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::Duration;
 
+use model::Timestamp;
 use model::assignment::AssignmentSet;
 use model::object::{CopiedPath, CopyRenewal, Task};
 use model::spec::{CONFIG_MAX, ContainerSpec};
@@ -25,6 +26,8 @@ use crate::file_servers::{self, SHORT_PATIENCE};
 const WAIT_LIMIT: Duration = Duration::from_secs(3);
 /// Most files and folders in one path, as at a deploy.
 const ENTRIES_MAX: usize = 100;
+/// The bytes that the paths of a service share. These copies are not stored, so a path may outgrow the limit of a deploy.
+const BYTES_MAX: usize = 8 << 20;
 /// The threads that may wait for a disk.
 static THREADS: Semaphore = Semaphore::const_new(16);
 
@@ -126,7 +129,8 @@ fn open_source(renewal: &CopyRenewal, source: &str) -> io::Result<File> {
         Path::new(&origin.folder).join(source),
     ];
     file_servers::check(&both, SHORT_PATIENCE).map_err(|error| io::Error::other(error.to_string()))?;
-    let folder = handle(rustix::fs::CWD, &origin.folder, ResolveFlags::empty())?;
+    // Who owns a folder above it could put a link to another folder of the same owner, such as /etc, in its place.
+    let folder = handle(rustix::fs::CWD, &origin.folder, ResolveFlags::NO_SYMLINKS)?;
     // Any user can make a deleted folder below /tmp again.
     if folder.metadata()?.uid() != origin.owner {
         return Err(io::Error::other(
@@ -153,9 +157,10 @@ fn read(renewal: &CopyRenewal, path: &CopiedPath, spec: &ContainerSpec) -> io::R
         path.keeps_access && Path::new(&target_path(own, folder)) == Path::new(&path.target)
     });
     let too_large = || io::Error::other("it is too large for a copy");
-    let (mut todo, mut files) = (vec![(path.target.clone(), root)], Vec::new());
-    let (mut entries_left, mut bytes_left, mut changed_ms) = (ENTRIES_MAX, CONFIG_MAX, 0_i128);
-    while let Some((target, found)) = todo.pop() {
+    let (mut todo, mut files) = (vec![(String::new(), root.try_clone()?)], Vec::new());
+    let share = CONFIG_MAX.max(BYTES_MAX / renewal.origin.paths.len().max(1));
+    let (mut entries_left, mut bytes_left, mut changed_ms) = (ENTRIES_MAX, share, 0_i128);
+    while let Some((inner, found)) = todo.pop() {
         let (meta, opened) = (found.metadata()?, format!("/proc/self/fd/{}", found.as_raw_fd()));
         changed_ms =
             changed_ms.max(i128::from(meta.ctime()) * 1000 + i128::from(meta.ctime_nsec()) / 1_000_000);
@@ -163,10 +168,9 @@ fn read(renewal: &CopyRenewal, path: &CopiedPath, spec: &ContainerSpec) -> io::R
             for entry in fs::read_dir(&opened)? {
                 entries_left = entries_left.checked_sub(1).ok_or_else(too_large)?;
                 let name = entry?.file_name().to_string_lossy().into_owned();
-                todo.push((
-                    format!("{target}/{name}"),
-                    handle(&found, &name, ResolveFlags::NO_SYMLINKS)?,
-                ));
+                // As in a mount, a link reaches nothing of the host outside of the path.
+                let next = handle(&root, &format!(".{inner}/{name}"), ResolveFlags::BENEATH)?;
+                todo.push((format!("{inner}/{name}"), next));
             }
         } else if meta.is_file() {
             let mut content = Vec::new();
@@ -177,7 +181,7 @@ fn read(renewal: &CopyRenewal, path: &CopiedPath, spec: &ContainerSpec) -> io::R
             let on_disk = (meta.uid(), meta.gid(), meta.mode() & 0o7777);
             let (uid, gid, mode) = access.map_or(on_disk, |(own, _)| (own.uid, own.gid, own.mode));
             files.push(FileMount {
-                target,
+                target: format!("{}{inner}", path.target),
                 content,
                 uid,
                 gid,
@@ -188,12 +192,11 @@ fn read(renewal: &CopyRenewal, path: &CopiedPath, spec: &ContainerSpec) -> io::R
             return Err(io::Error::other("it has a socket, a pipe or a device"));
         }
     }
-    if files.is_empty() {
+    let has_changed = |since: Timestamp| changed_ms > i128::from(since.0);
+    if files.is_empty() && !renewal.stored_at.is_some_and(has_changed) {
         return Err(io::Error::other("it is empty, so its disk may be missing"));
     }
-    let is_newer = renewal
-        .held_since
-        .is_none_or(|since| changed_ms > i128::from(since.0));
+    let is_newer = renewal.held_since.is_none_or(has_changed);
     Ok(is_newer.then(|| PresentCopy {
         path: path.clone(),
         files,
@@ -204,8 +207,8 @@ fn read(renewal: &CopyRenewal, path: &CopiedPath, spec: &ContainerSpec) -> io::R
 mod tests {
     use std::os::unix::fs::symlink;
 
+    use model::NodeId;
     use model::object::CopyOrigin;
-    use model::{NodeId, Timestamp};
 
     use super::*;
 
@@ -215,7 +218,7 @@ mod tests {
         fs::write(above.join("shop/conf/a"), "own").unwrap();
         let origin = CopyOrigin {
             node: NodeId::NIL,
-            folder: above.join("shop").display().to_string(),
+            folder: above.canonicalize().unwrap().join("shop").display().to_string(),
             owner: fs::metadata(above).unwrap().uid(),
             paths: Vec::new(),
         };
@@ -223,6 +226,7 @@ mod tests {
             origin,
             revisions: Vec::new(),
             held_since: None,
+            stored_at: None,
         }
     }
 
@@ -257,6 +261,7 @@ mod tests {
             ("shop/up", ".."),
             ("shop/conf/b", "../../other"),
             ("link", "other"),
+            ("alias", "shop"),
         ] {
             symlink(to, at(link)).unwrap();
         }
@@ -270,8 +275,36 @@ mod tests {
         ] {
             assert_eq!(content(&renewal, source).as_deref(), wanted, "{source}");
         }
+        let mut linked = renewal.clone();
+        linked.origin.folder = at("alias");
+        assert_eq!(content(&linked, "in"), None);
         renewal.origin.owner += 1;
         assert_eq!(content(&renewal, "in"), None);
+    }
+
+    #[test]
+    fn a_folder_may_become_empty_or_large_and_gain_inner_links() {
+        let above = tempfile::tempdir().unwrap();
+        let (mut renewal, conf) = (project(above.path()), above.path().join("shop/conf"));
+        let path = CopiedPath {
+            source: "conf".into(),
+            is_folder: true,
+            ..CopiedPath::default()
+        };
+        let count =
+            |renewal: &CopyRenewal| Some(read(renewal, &path, &ContainerSpec::default()).ok()??.files.len());
+        fs::remove_file(conf.join("a")).unwrap();
+        for (stored, wanted) in [(u64::MAX, None), (1, Some(0))] {
+            renewal.stored_at = Some(Timestamp(stored));
+            assert_eq!(count(&renewal), wanted);
+        }
+        fs::write(conf.join("photo"), vec![0_u8; CONFIG_MAX + 1]).unwrap();
+        fs::create_dir(conf.join("live")).unwrap();
+        symlink("../photo", conf.join("live/photo")).unwrap();
+        assert_eq!(count(&renewal), Some(2));
+        fs::write(conf.join("../.env"), "private").unwrap();
+        symlink("../.env", conf.join("env")).unwrap();
+        assert_eq!(count(&renewal), None);
     }
 
     #[test]

@@ -1,11 +1,14 @@
 //! Reads the files of a project that services have as copies. The managers compare them, because no client can read a secret.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use deploy::ProjectNode;
 use model::object::Service;
-use model::spec::{Life, STACK_LABEL, StackSource, StackSpec, is_copied_file};
+use model::spec::{
+    FILE_PATH_LABEL, Life, PROJECT_FILE_LABEL, STACK_LABEL, StackSource, StackSpec, is_copied_file,
+};
 use proto::control::{CompareCopiesReply, CompareCopiesRequest};
 use tonic::Status;
 
@@ -165,14 +168,14 @@ pub async fn read_deployed_copies<E: CallError>(
     read.map_err(|error| StackError::Refused(error.to_string()))?
 }
 
-/// A warning if a service has a copy that differs from its file. Absent also if that is unknown, so that the command goes on.
+/// A warning if an exec or a signal meets a copy that differs from its file. Absent also if that is unknown, so that the command goes on.
 pub async fn outdated_copies<E: CallError>(
     client: &Client<E>,
     options: &ProjectOptions,
     service: &Arc<Service>,
 ) -> Option<String> {
     let project = read_copies(client, options, std::slice::from_ref(service)).await?;
-    comparison(client, service, &project).await.ok()?.warning
+    compare_copies(client, service, &project).await.ok()?
 }
 
 /// As [`outdated_copies`], for files that are read already. An empty project gives a warning if the service has any copy from a folder.
@@ -186,7 +189,31 @@ pub async fn compare_copies<E: CallError>(
     project: &StackSpec,
 ) -> Result<Option<String>, Status> {
     let reply = comparison(client, service, project).await?;
-    Ok(reply.warning.filter(|_| !reply.is_renewed_by_node))
+    Ok(reply
+        .warning
+        .filter(|_| !reply.is_renewed_by_node || has_linked_copy(service, project)))
+}
+
+/// Whether a link leads to a copied file of a service. Its node may refuse to follow it.
+fn has_linked_copy(service: &Service, project: &StackSpec) -> bool {
+    let (task, folder) = (
+        &service.spec.task,
+        project.source.as_ref().map_or("", |own| own.folder.as_str()),
+    );
+    let secrets = project
+        .secrets
+        .iter()
+        .filter(|file| task.secrets().any(|own| own.name == file.name));
+    let configs = project
+        .configs
+        .iter()
+        .filter(|file| task.configs().any(|own| own.name == file.name));
+    let labels = secrets
+        .map(|file| &file.labels)
+        .chain(configs.map(|file| &file.labels));
+    labels
+        .filter_map(|own| own.get(PROJECT_FILE_LABEL).or(own.get(FILE_PATH_LABEL)))
+        .any(|path| Path::new(folder).join(path).ancestors().any(Path::is_symlink))
 }
 
 async fn comparison<E: CallError>(

@@ -6,11 +6,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use model::access::Rights;
 use model::ids::IdSource;
-use model::object::{CopiedPath, CopyOrigin, Key, NamedCopies, ObjectKind, Service};
+use model::object::{CopiedPath, CopyOrigin, CopyRenewal, Key, NamedCopies, Object, ObjectKind, Service};
 use model::spec::{
     ConfigRef, ConfigSpec, ContainerSpec, FILE_PATH_LABEL, FileTarget, Labels, PROJECT_FILE_LABEL, SecretRef,
-    SecretSpec, ServiceSpec, StackOrigin, StackSource, StackSpec, is_copied_file,
+    SecretSpec, ServiceSpec, StackOrigin, StackSource, StackSpec, TaskSpec, is_copied_file,
 };
 use model::{ConfigId, Level, SecretId, Timestamp};
 
@@ -21,6 +22,7 @@ use crate::orchestrate::copied_mounts::{
 };
 use crate::orchestrate::{only_restarts, revision};
 use crate::state::{Kind, Scratch, State, references};
+use crate::txn::Action;
 
 /// The secret or config with the content of a file.
 #[derive(Clone, Copy)]
@@ -208,15 +210,13 @@ pub fn outdated_copies(state: &State, service: &Service, project: &StackSpec) ->
             "this command has not read the project in {origin}. After an edit, run `rswarm compose restart` there with the role deploy and valid files. `rswarm up` in another folder installs the files of that folder, even older ones"
         )
     } else if mounts.values().any(is_unread) {
-        "run `rswarm up`, because a path is now unreadable, too large for a copy, or mounted in another way"
-            .into()
-    } else if is_renewed_by_node(state, service, project) {
-        "its node renews it before a start, an exec and a signal, but not through a link out of the project or against a rollback. `rswarm up` stores it for all nodes".into()
+        "run `rswarm up`, because a path is now unreadable, too large for a copy or mounted in another way, or has a link or an empty folder".into()
     } else {
         "`rswarm compose restart` or `rswarm up` renews it".into()
     };
+    let has = renewal_of_all_tasks(state, service).map_or("has", |_| "may have");
     Some(format!(
-        "service {} has an earlier copy of {paths}: {way}",
+        "service {} {has} an earlier copy of {paths}: {way}",
         service.spec.name
     ))
 }
@@ -258,8 +258,17 @@ pub(super) fn sent_files(state: &State, stack: &StackSpec) -> Option<StackSpec> 
 }
 
 /// Records in the services of a deploy which paths an administrator has named on a node. No other command may do so, not even a
-/// rollback: a token can write any path into a label.
-pub(super) fn record_paths(before: &State, scratch: &mut Scratch, sent: &StackSpec) {
+/// rollback: a token can write any path into a label. Returns a notice about the folders that are new among them.
+pub(super) fn record_paths(before: &State, scratch: &mut Scratch, sent: &StackSpec) -> Option<String> {
+    let folders = |named: Option<&NamedCopies>| {
+        let paths = named.into_iter().flat_map(|own| &own.origin.paths);
+        BTreeSet::from_iter(
+            paths
+                .filter(|path| path.is_folder)
+                .map(|path| Path::new(".").join(&path.source).display().to_string()),
+        )
+    };
+    let mut new_folders = BTreeSet::new();
     for spec in &sent.services {
         let found = scratch.named(Kind::Service, &spec.name);
         let Some(service) = found.and_then(|key| Service::of(scratch.object(key)?)) else {
@@ -278,9 +287,76 @@ pub(super) fn record_paths(before: &State, scratch: &mut Scratch, sent: &StackSp
         let sources = source_of(before, &service).zip(sent.source.as_deref());
         let is_at_home = named.is_some() && sources.is_none_or(|(known, here)| known.has_place_of(here));
         if named != service.named_copies && (!is_same || is_at_home || sent.changes_origin) {
+            new_folders.extend(&folders(named.as_deref()) - &folders(service.named_copies.as_deref()));
             scratch.edit_service(service.id, |s| s.named_copies = named);
         }
     }
+    (!new_folders.is_empty()).then(|| format!(
+        "containers get a copy of {:.500}, and see a change only after `up`, `restart`, `exec` or a signal. For a live mount, write the absolute path",
+        Vec::from_iter(new_folders).join(", ")
+    ))
+}
+
+/// Lets the node go on renewing the copies of the services that an administrator has updated. It adds no path, and revives no renewal
+/// that another user has ended.
+#[must_use]
+pub fn keep_named_copies(state: &State, rights: &Rights, mut admitted: Admitted) -> Admitted {
+    for action in &mut admitted.txn.actions {
+        if rights.is_admin()
+            && let Action::Put(Object::Service(new)) = action
+            && let Some(old) = state.service(new.id)
+            && let Some(named) = named_after_update(state, old, &new.spec.task)
+        {
+            Arc::make_mut(new).named_copies = Some(Arc::new(named));
+        }
+    }
+    admitted
+}
+
+fn named_after_update(state: &State, old: &Service, new: &TaskSpec) -> Option<NamedCopies> {
+    let (named, mut origin) = (old.named_copies.as_ref()?, copy_renewal(state, old)?.origin);
+    // The node must not put a file back that the update has removed or replaced.
+    origin.paths.retain(|path| {
+        let [was, is] = [&old.spec.task, new].map(|task| {
+            let (_, own, _) = task
+                .named_containers()
+                .find(|(name, ..)| path.companion.is_empty() || *name == path.companion)?;
+            let is_inside = |at: &Path| at.starts_with(&path.target);
+            Some((
+                BTreeSet::from_iter(
+                    own.secrets
+                        .iter()
+                        .map(|file| (secret_path(file), file.id))
+                        .filter(|(at, _)| is_inside(at)),
+                ),
+                BTreeSet::from_iter(
+                    own.configs
+                        .iter()
+                        .map(|file| (config_path(file), file.id))
+                        .filter(|(at, _)| is_inside(at)),
+                ),
+                Vec::from_iter(
+                    own.mounts
+                        .iter()
+                        .filter(|mount| is_inside(Path::new(&mount.target))),
+                ),
+            ))
+        });
+        was == is
+    });
+    // A rollback holds while the versions of the files differ from the named ones.
+    let mut task = new.clone();
+    for ((is, was), first) in task
+        .containers_mut()
+        .zip(old.spec.task.containers())
+        .zip(named.task.containers())
+    {
+        if (&is.secrets, &is.configs) == (&was.secrets, &was.configs) {
+            is.secrets.clone_from(&first.secrets);
+            is.configs.clone_from(&first.configs);
+        }
+    }
+    Some(NamedCopies { origin, task })
 }
 
 fn named_origin(state: &State, service: &Service, sent: &StackSpec) -> Option<CopyOrigin> {
@@ -344,10 +420,19 @@ fn named_origin(state: &State, service: &Service, sent: &StackSpec) -> Option<Co
     })
 }
 
-/// Whether all tasks of a service are on the node that renews its copies, and `project` has each of their files.
+fn renewal_of_all_tasks(state: &State, service: &Service) -> Option<CopyRenewal> {
+    copy_renewal(state, service).filter(|renewal| {
+        let mut live = state.tasks_of_service(service.id).filter(|task| task.is_live());
+        live.all(|task| {
+            task.node.is_none_or(|node| node == renewal.origin.node)
+                && renewal.revisions.contains(&task.spec_version)
+        })
+    })
+}
+
+/// Whether a start, an exec or a signal gives each task of a service the files of `project`, unless a link leads to them.
 pub fn is_renewed_by_node(state: &State, service: &Service, project: &StackSpec) -> bool {
-    copy_renewal(state, service).is_some_and(|renewal| {
-        let live = state.tasks_of_service(service.id).filter(|task| task.is_live());
+    renewal_of_all_tasks(state, service).is_some_and(|renewal| {
         let is_named = |target: &Path| {
             renewal
                 .origin
@@ -355,8 +440,8 @@ pub fn is_renewed_by_node(state: &State, service: &Service, project: &StackSpec)
                 .iter()
                 .any(|own| Path::new(&own.target) == target)
         };
-        live.filter_map(|task| task.node)
-            .all(|node| node == renewal.origin.node)
+        renewal.held_since.is_none()
+            && is_at_origin(state, service, project)
             && compare(state, service, project)
                 .iter()
                 .all(|((.., target), mount)| {
@@ -438,6 +523,13 @@ fn renew(
         }
     }
     validate::service(&spec)?;
+    // These copies are no rollback, so they do not hold.
+    if let Some(CopyRenewal { origin, .. }) = copy_renewal(scratch, &new) {
+        let task = spec.task.clone();
+        scratch.edit_service(old.id, |s| {
+            s.named_copies = Some(Arc::new(NamedCopies { origin, task }))
+        });
+    }
     if new.spec_version != old.spec_version {
         // The restart has made a revision, which no task has yet.
         scratch.edit_service(old.id, |s| s.spec = Arc::new(spec));
@@ -495,6 +587,7 @@ fn replace_files(
 
 #[cfg(test)]
 mod tests {
+    use model::access::Role;
     use model::spec::{Mount, MountKind, Reading, STACK_LABEL, TmpfsMount};
 
     use super::*;
@@ -589,7 +682,7 @@ mod tests {
         stack
     }
 
-    fn renewal(sim: &Sim) -> Option<model::object::CopyRenewal> {
+    fn renewal(sim: &Sim) -> Option<CopyRenewal> {
         copy_renewal(&sim.state, sim.state.services().next().unwrap())
     }
 
@@ -614,6 +707,55 @@ mod tests {
         }
     }
 
+    fn update(sim: &mut Sim, role: Role, edit: impl FnOnce(&mut ContainerSpec)) {
+        let mut spec = (*sim.state.services().next().unwrap().spec).clone();
+        edit(&mut spec.task.container);
+        let made = crate::admit::update_service(&sim.state, "web", None, spec, sim.now);
+        let made = made.map(|made| keep_named_copies(&sim.state, &Rights::everywhere(role), made));
+        sim.admit(made);
+    }
+
+    #[test]
+    fn only_updates_of_an_administrator_keep_the_paths() {
+        for (role, wanted) in [(Role::Admin, [Some(1), Some(0)]), (Role::Deploy, [None, None])] {
+            let mut sim = Sim::new(2);
+            sim.write_at(Level::NAMED_COPIES);
+            deploy(&mut sim, on_node("/st", "v1", "a=1", Some(0)));
+            update(&mut sim, role, |own| own.image = "v2".into());
+            let first = renewal(&sim);
+            update(&mut sim, Role::Admin, |own| own.configs.clear());
+            assert_eq!(
+                [first, renewal(&sim)].map(|own| Some(own?.origin.paths.len())),
+                wanted
+            );
+        }
+    }
+
+    #[test]
+    fn a_copied_folder_is_told_once_and_a_restart_holds_nothing() {
+        let mut sim = Sim::new(2);
+        sim.write_at(Level::NAMED_COPIES);
+        for (files, is_told) in [("a=1", true), ("a=2", false)] {
+            let stack = on_node("/st", "v1", files, Some(0));
+            let made = deploy_stack(&sim.state, stack, false, sim.now, &mut sim.ids);
+            let said = sim.admit(made).warnings.concat();
+            assert_eq!(said.contains("a copy of ./conf"), is_told, "{said}");
+            sim.run(30);
+        }
+        let (names, sent) = (["web".to_owned()], on_node("/st", "v1", "a=3", Some(0)));
+        let made = switch_with_copies(
+            &sim.state,
+            &names,
+            Switch::Restart,
+            None,
+            &sent,
+            sim.now,
+            &mut sim.ids,
+        );
+        sim.admit(made);
+        assert_eq!(renewal(&sim).unwrap().held_since, None);
+    }
+
     #[test]
     fn a_rollback_holds_the_copies_and_other_containers_get_none() {
         for (image, is_held) in [("v1", Some(true)), ("v2", None)] {
@@ -625,6 +767,8 @@ mod tests {
             let now = sim.now;
             let made = crate::admit::rollback_service(&sim.state, "web", None, None, now);
             sim.admit(made);
+            assert_eq!(renewal(&sim).map(|own| own.held_since >= Some(now)), is_held);
+            update(&mut sim, Role::Admin, |own| own.image = "v3".into());
             assert_eq!(renewal(&sim).map(|own| own.held_since >= Some(now)), is_held);
         }
     }

@@ -138,7 +138,8 @@ pub(super) fn deploy_part(
     let sent = super::copied_files::sent_files(state, &stack);
     change.deploy(stack, prune, now, ids)?;
     if let Some(sent) = &sent {
-        super::copied_files::record_paths(state, &mut change.scratch, sent);
+        let notice = super::copied_files::record_paths(state, &mut change.scratch, sent);
+        change.warnings.extend(notice);
     }
     change.scratch.occasion.sent = change.changes.iter().map(|c| c.key).collect();
     change.finish()

@@ -69,14 +69,16 @@ pub(crate) fn differ_only_in_copies(state: &State, was: &TaskSpec, is: &TaskSpec
     was.0.runs_like(&is.0) && was.1 == is.1
 }
 
-/// What a node may read for a service; absent: nothing, as after a command that has changed more than the copies of its containers.
+/// What a node may read for a service; absent: nothing, as after another user has changed more than the copies of its containers.
 pub(crate) fn copy_renewal(state: &State, service: &Service) -> Option<CopyRenewal> {
     let (named, task) = (service.named_copies.as_ref()?, &service.spec.task);
     if named.task != *task && !differ_only_in_copies(state, &named.task, task) {
         return None;
     }
-    let stored = BTreeSet::from_iter(references(task));
-    let has_stored = |other: &TaskSpec| BTreeSet::from_iter(references(other)) == stored;
+    let files =
+        |spec: &TaskSpec| BTreeSet::from_iter(references(spec).filter(|key| !matches!(key, Key::Network(_))));
+    let stored = files(task);
+    let has_stored = |other: &TaskSpec| files(other) == stored;
     // A later restart or change of the replicas must not begin the hold again.
     let earlier = service
         .history
@@ -96,5 +98,6 @@ pub(crate) fn copy_renewal(state: &State, service: &Service) -> Option<CopyRenew
         origin: named.origin.clone(),
         revisions: Vec::from_iter(revisions),
         held_since: chosen.filter(|_| !has_stored(&named.task)),
+        stored_at: chosen,
     })
 }
