@@ -246,13 +246,15 @@ impl ProjectPaths {
                 stack.report.warn(entry.mount.at, &entry.path(), message);
             }
         } else if !create_source && is_missing(source, stack) {
-            let is_open = matches!(
-                entry.mount.kind,
-                ComposeMountKind::Bind {
-                    create_host_path: None,
-                    ..
-                }
-            );
+            // A folder that no service writes to would stay empty.
+            let is_open = self.written.contains(source)
+                && matches!(
+                    entry.mount.kind,
+                    ComposeMountKind::Bind {
+                        create_host_path: None,
+                        ..
+                    }
+                );
             if is_open && !is_placed && stack.acts_as_compose() && Mount::may_become_folder(source) {
                 self.missing_folders.insert(source.clone());
                 return;

@@ -8,6 +8,7 @@ pub struct ProjectFacts {
     /// The services of all profiles.
     pub services: Vec<DeclaredService>,
     /// The names of volumes, and the paths on the client's node, that were seen without data. An unreadable place is not listed.
+    /// `NODE_ID:PATH` names a path of any node.
     pub empty: Vec<String>,
     /// Data that belongs in a place which the command would mount empty. Each clause names it, and the way to bring it here.
     pub elsewhere: Vec<String>,

@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::os::unix::fs::DirBuilderExt;
+use std::path::Path;
 
 use model::spec::Mount;
 use proto::host::{MakeFoldersReply, MakeFoldersRequest};
@@ -23,6 +24,8 @@ pub(super) async fn make(request: MakeFoldersRequest) -> Result<MakeFoldersReply
 
 /// Blocks. A link without a target, and a path that cannot be read, are not missing.
 fn make_missing(request: MakeFoldersRequest) -> Result<MakeFoldersReply, Status> {
+    let mut with_data = request.paths.clone();
+    with_data.retain(|path| !files::lacks_data(Path::new(path)));
     let mut missing = request.paths;
     missing.retain(|path| matches!(files::unless_missing(fs::symlink_metadata(path)), Ok(None)));
     if !request.is_dry_run {
@@ -35,5 +38,5 @@ fn make_missing(request: MakeFoldersRequest) -> Result<MakeFoldersReply, Status>
             })?;
         }
     }
-    Ok(MakeFoldersReply { missing })
+    Ok(MakeFoldersReply { missing, with_data })
 }

@@ -310,6 +310,7 @@ fn an_absolute_path_proposes_the_node_that_has_it() {
 fn only_an_ordinary_missing_folder_may_be_made() {
     for (a, expected) in [
         ("volumes: ['/missing:/d']", 1),
+        ("volumes: ['/missing:/d:ro']", 0),
         (
             "volumes: ['/p/conf:/d', '/run/db:/e', '/srv/db.sock:/f', '/etc/timezone:/g']",
             0,

@@ -267,7 +267,7 @@ pub fn take_back(
     if parting.keeps_files {
         spec.release = None;
     }
-    planner::admit_rollback(state, spec.clone(), number)?;
+    planner::admit_rollback(state, spec.clone(), number, &[])?;
     // The way back succeeds only if the services that stay work too.
     let since = stack.history.iter().filter(|r| r.number > number);
     let changed = since.flat_map(|r| r.changed.iter().copied());

@@ -80,8 +80,17 @@ pub(super) fn admit_deploy(
 }
 
 /// Judges the return to the revision `number` as a deploy from no folder.
-pub(super) fn admit_rollback(state: &State, mut stack: StackSpec, number: u64) -> Result<(), Refusal> {
+pub(super) fn admit_rollback(
+    state: &State,
+    mut stack: StackSpec,
+    number: u64,
+    empty_folders: &[String],
+) -> Result<(), Refusal> {
     stack.source = None;
+    stack.facts = Some(ProjectFacts {
+        empty: empty_folders.to_vec(),
+        ..implied_facts(state, &stack)
+    });
     admit_deploy(state, &mut stack, true).map(drop).map_err(|why| {
         Refusal::invalid(format!(
             "{why}\nA rollback has only the option --start-empty. If both paths are links to one folder, run `rswarm stack rollback` on their node. Otherwise put the earlier files into the project's folder, and run `rswarm up`: `rswarm stack source --revision {number} -o FOLDER {}` writes them",

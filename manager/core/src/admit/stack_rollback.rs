@@ -176,6 +176,8 @@ pub fn rollback_stack(
 pub struct RollbackOptions {
     /// The targets of the mounted paths of its node. Paths with one target are the same folder.
     pub real_paths: BTreeMap<String, String>,
+    /// The mounted folders that have no data, each as `NODE_ID:PATH`.
+    pub empty_folders: Vec<String>,
     /// Whether a service may get an empty volume in place of the one with its data.
     pub starts_empty: bool,
     /// The routes that may lose a login or `allow` that a command has added.
@@ -242,7 +244,7 @@ pub fn rollback_with(
         restore_service(&mut change, &objects, &service, &mut stack);
     }
     super::claim_sizes::keep_in_rollback(state, &mut stack);
-    super::planner::admit_rollback(state, stack.clone(), number)?;
+    super::planner::admit_rollback(state, stack.clone(), number, &options.empty_folders)?;
     change
         .warnings
         .extend(generated_secrets::keep_secrets_in_rollback(state, &mut stack));

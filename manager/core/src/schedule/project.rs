@@ -27,7 +27,8 @@ pub(super) fn present_node(state: &State, task: &Task, load: &ServiceLoad) -> Op
 }
 
 fn home(state: &State, task: &Task, load: &ServiceLoad) -> Option<NodeId> {
-    if !follows_project(task) {
+    // The home may lack the files at a path.
+    if !follows_project(task) || !task.spec.host_paths().is_empty() {
         return None;
     }
     let stack = state.stack(stack_of_service(state.service(task.service)?)?)?;

@@ -161,6 +161,52 @@ fn record(sim: &Sim) -> &Stack {
     sim.state.stack("shop").unwrap()
 }
 
+/// A project whose service writes to a folder that no node makes.
+fn with_absolute_folder(node: NodeId, folder: &str) -> StackSpec {
+    let mut stack = project(&format!("{} /a/shop x db=pg=./{folder}", node.0));
+    if let MountKind::Bind { create_source, .. } = &mut stack.services[0].task.container.mounts[0].kind {
+        *create_source = false;
+    }
+    stack
+}
+
+#[test]
+fn a_rollback_does_not_return_to_an_emptied_folder() {
+    let mut sim = Sim::new(2);
+    for folder in ["old", "new"] {
+        up(&mut sim, with_absolute_folder(NodeId(1), folder)).unwrap();
+        sim.run(2);
+    }
+    for (node, is_refused) in [(1, true), (2, false)] {
+        let options = admit::RollbackOptions {
+            empty_folders: vec![format!("{}:/a/shop/old", NodeId(node))],
+            ..admit::RollbackOptions::default()
+        };
+        let back = admit::rollback_with(&sim.state, "shop", None, &options, sim.now, &mut sim.ids);
+        assert_eq!(back.is_err(), is_refused, "{node}");
+    }
+}
+
+#[test]
+fn a_service_without_a_constraint_has_its_data_where_it_ran() {
+    let mut sim = Sim::new(2);
+    let mut stack = with_absolute_folder(NodeId(1), "d");
+    stack.services[0].task.placement.constraints.clear();
+    up(&mut sim, stack.clone()).unwrap();
+    sim.run(5);
+    let used = sim
+        .state
+        .tasks()
+        .find_map(|task| task.running_at.and(task.node))
+        .unwrap();
+    for node in [1, 2].map(NodeId) {
+        stack.services[0].task.placement.constraints = vec![format!("node.id=={node}")];
+        stack.facts.get_or_insert_default().empty = vec![format!("{node}:/a/shop/d")];
+        let tied = admit::deploy_stack(&sim.state, stack.clone(), false, sim.now, &mut sim.ids);
+        assert_eq!(tied.is_ok(), node == used, "{node}");
+    }
+}
+
 #[test]
 fn another_origin_leaves_no_data_behind_and_touches_no_namesake() {
     let (data, namesake, volumes) = ("has its data in /a/shop/d", "another project", "-v would delete");

@@ -1,11 +1,11 @@
 //! Decides what a deploy sends, as a function of the project, the command and the view.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use deploy::Converted;
-use model::Level;
 use model::spec::{Reading, ServiceSpec, StackSource, StackSpec};
+use model::{Level, NodeId};
 use proto::control::Info;
 
 use super::convert::ProjectDraft;
@@ -30,8 +30,8 @@ pub(crate) struct DeployDecision {
     pub settled: Vec<ServiceSpec>,
     /// The specs of the deployed services, then of the removed ones.
     pub earlier: Vec<Arc<ServiceSpec>>,
-    /// The folders that the called node makes before the deploy.
-    pub new_folders: BTreeSet<String>,
+    /// The folders that are made before the deploy, with their nodes.
+    pub new_folders: BTreeMap<String, NodeId>,
 }
 
 /// Decides, refuses, or names the first answer that the `view` lacks. With that answer, it repeats its messages and gets further.
@@ -51,7 +51,9 @@ pub(crate) fn decide(
         stored.clone()
     };
     earlier.extend_from_slice(&view.removed);
-    new_folders::propose_node(view, &draft.source.origin, &mut converted, &earlier)?;
+    if !project.is_commit() {
+        new_folders::propose_nodes(view, &draft.source.origin, &mut converted, &mut earlier)?;
+    }
     host_paths::place(view, out, &mut converted, &earlier)?;
     let job = project.options().selection.job.as_ref().and_then(|key| {
         let keys = project.compose.service_names();
@@ -100,7 +102,7 @@ pub(crate) fn decide(
     }
     let settled = unnamed_workloads::take_changed(&mut converted, draft.unnamed.clone());
     Ok(DeployDecision {
-        new_folders: new_folders::choose(view, out, &converted),
+        new_folders: new_folders::choose(view, out, &mut converted),
         converted,
         only_scaled,
         settled,

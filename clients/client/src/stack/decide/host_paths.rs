@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use deploy::Converted;
 use model::NodeId;
-use model::object::{Availability, Service};
+use model::object::{Availability, Node, Service};
 use model::spec::{Mount, MountKind, ServiceMode, ServiceSpec};
 use model::task_state::TaskState;
 
@@ -92,14 +92,30 @@ pub(crate) fn place(
     let hosts: BTreeMap<NodeId, String> = (nodes.iter())
         .map(|node| (node.id, node.description.hostname.clone()))
         .collect();
+    let earlier = Vec::from_iter(earlier.iter().map(|old| with_node_id(old, nodes)));
     for spec in &mut converted.stack.services {
         let Some(&here) = converted.path_nodes.get(&spec.name) else {
             continue;
         };
-        let node = choose_and_tell(out, spec, here, earlier, &hosts);
+        let node = choose_and_tell(out, spec, here, &earlier, &hosts);
         spec.task.placement.constraints = Vec::from_iter(node.map(|id| format!("node.id=={id}")));
     }
     Ok(())
+}
+
+/// Names the node of a spec by its id, if its constraints allow only one. Its files stay there when the constraints go.
+fn with_node_id(spec: &Arc<ServiceSpec>, nodes: &[Arc<Node>]) -> Arc<ServiceSpec> {
+    let (mut tied, constraints) = (spec.clone(), &spec.task.placement.constraints);
+    let mut allowed = nodes
+        .iter()
+        .filter(|node| model::constraint::all_hold(node, constraints));
+    if let (Some(only), None) = (allowed.next(), allowed.next())
+        && !constraints.is_empty()
+        && !spec.task.host_paths().is_empty()
+    {
+        Arc::make_mut(&mut tied).task.placement.constraints = vec![format!("node.id=={}", only.id)];
+    }
+    tied
 }
 
 /// Like [`choose`], but `here` replaces a node that `hosts` lacks. Tells the user of a choice that may surprise.
@@ -133,7 +149,7 @@ fn choose_and_tell(
     node
 }
 
-/// The node of a service. `here` is the project's node, if it has one of the paths. Earlier specs come first, because their tasks have
+/// The node of a service. `here` is the node that has or gets one of the paths. Earlier specs come first, because their tasks have
 /// written the files.
 fn choose(spec: &ServiceSpec, here: Option<NodeId>, earlier: &[Arc<ServiceSpec>]) -> Option<NodeId> {
     let paths = spec.task.host_paths();
@@ -154,6 +170,8 @@ fn choose(spec: &ServiceSpec, here: Option<NodeId>, earlier: &[Arc<ServiceSpec>]
 #[cfg(test)]
 mod tests {
     use std::cell::RefCell;
+
+    use model::object::{Meta, NodeDescription, NodeIdentity, NodeSpec, NodeStatus};
 
     use super::*;
 
@@ -182,6 +200,35 @@ mod tests {
             .constraints
             .extend(node.map(|id| format!("node.id=={}", NodeId(id))));
         Arc::new(spec)
+    }
+
+    #[test]
+    fn a_service_stays_on_the_only_node_that_its_earlier_constraint_allowed() {
+        let nodes = [1, 2].map(|id| {
+            Arc::new(Node {
+                id: NodeId(id),
+                meta: Meta::default(),
+                spec: NodeSpec::default(),
+                description: NodeDescription {
+                    hostname: format!("h{id}"),
+                    ..NodeDescription::default()
+                },
+                status: NodeStatus::default(),
+                identity: NodeIdentity::default(),
+            })
+        });
+        let web = spec(("web", "/srv", None));
+        for (constraint, wanted) in [
+            ("node.hostname==h2", Some(NodeId(2))),
+            ("node.hostname!=h3", None),
+        ] {
+            let mut old = web.clone();
+            Arc::make_mut(&mut old).task.placement.constraints = vec![constraint.into()];
+            assert_eq!(
+                choose(&web, Some(NodeId(1)), &[with_node_id(&old, &nodes)]),
+                wanted
+            );
+        }
     }
 
     #[test]

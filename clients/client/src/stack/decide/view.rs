@@ -38,7 +38,7 @@ pub(crate) struct ClusterView {
     pub node_volumes: Option<Vec<NodeVolumeList>>,
     pub compose: Option<Vec<ComposeAnswer>>,
     pub docker: Option<Vec<DockerAnswer>>,
-    pub new_folders: Option<BTreeSet<String>>,
+    pub new_folders: Option<FolderSurvey>,
     pub real_paths: BTreeMap<PathBuf, Option<PathBuf>>,
     pub folders: BTreeMap<PathBuf, MountedFolder>,
     pub whole_copies: BTreeMap<PathBuf, bool>,
@@ -66,7 +66,7 @@ pub(crate) enum ViewQuestion {
     /// The networks for the single containers of the called host.
     HostNetworks,
     NodeVolumes,
-    /// Which of these `paths` no node has, and no service has lost: neither a deployed one, nor one with the `earlier` paths.
+    /// Which nodes have these `paths`, and which of them no service has lost: neither a deployed one, nor one with the `earlier` paths.
     NewFolders {
         paths: Vec<String>,
         earlier: Vec<String>,
@@ -149,6 +149,19 @@ impl ClusterView {
             .collect();
         need(targets, ViewQuestion::RealPaths(paths))
     }
+}
+
+/// What the nodes have at some absolute paths.
+#[derive(Default)]
+pub(crate) struct FolderSurvey {
+    /// The paths that exist, each with a node that has it.
+    pub present: Vec<(String, NodeId)>,
+    /// Those of them that have files.
+    pub with_data: Vec<(String, NodeId)>,
+    /// Whether each node that is not away has answered.
+    pub is_answered: bool,
+    /// The paths that all nodes lack, and that no service has lost.
+    pub new: BTreeSet<String>,
 }
 
 /// The volumes of one node.

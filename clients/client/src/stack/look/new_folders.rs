@@ -1,43 +1,67 @@
 //! Tells a folder that never existed from one that is on another node, or on a disk that is not mounted.
 
-use std::collections::BTreeSet;
 use std::path::Path;
 
 use proto::host::MakeFoldersRequest;
 
 use crate::calls::{ANSWER_LIMIT, CallError, Client};
+use crate::stack::decide::view::FolderSurvey;
 
-/// Those of the `paths` that are new to the cluster. A node that is silent, too old or closed to this user may have any of them.
+/// Asks the nodes for the `paths`. A node that is silent, too old or closed to this user may have any of them.
 pub(super) async fn find<E: CallError>(
     client: &Client<E>,
     mut paths: Vec<String>,
     mut mounted: Vec<String>,
-) -> Result<BTreeSet<String>, E> {
+) -> Result<FolderSurvey, E> {
     for (service, ..) in client.services(&[]).await? {
         mounted.extend(service.spec.task.host_paths());
     }
-    paths.retain(|path| {
-        !mounted
-            .iter()
-            .any(|old| was_lost(Path::new(path), Path::new(old)))
-    });
     let nodes = client.nodes(&[]).await?;
-    if paths.is_empty() || nodes.iter().any(|(node, _)| node.status.is_away()) {
-        return Ok(BTreeSet::new());
-    }
     let mut questions = Vec::new();
-    for (node, _) in nodes {
-        let mut host = client.host_of(Some(node.id));
+    for (node, _) in &nodes {
+        if node.status.is_away() {
+            continue;
+        }
+        let id = node.id;
+        let mut host = client.host_of(Some(id));
         let request = MakeFoldersRequest {
             paths: paths.clone(),
             is_dry_run: true,
         };
-        questions.push(async move { tokio::time::timeout(ANSWER_LIMIT, host.make_folders(request)).await });
+        questions.push(async move {
+            (
+                id,
+                tokio::time::timeout(ANSWER_LIMIT, host.make_folders(request)).await,
+            )
+        });
     }
-    for answer in futures::future::join_all(questions).await {
-        paths.retain(|path| matches!(&answer, Ok(Ok(reply)) if reply.get_ref().missing.contains(path)));
+    let asks_all = questions.len() == nodes.len();
+    let mut survey = FolderSurvey {
+        is_answered: true,
+        ..FolderSurvey::default()
+    };
+    for (id, answer) in futures::future::join_all(questions).await {
+        let Ok(Ok(reply)) = answer else {
+            survey.is_answered = false;
+            continue;
+        };
+        let reply = reply.into_inner();
+        let present = paths.iter().filter(|path| !reply.missing.contains(path));
+        survey.present.extend(present.map(|path| (path.clone(), id)));
+        survey
+            .with_data
+            .extend(reply.with_data.into_iter().map(|path| (path, id)));
     }
-    Ok(BTreeSet::from_iter(paths))
+    if asks_all && survey.is_answered {
+        paths.retain(|path| {
+            survey.present.iter().all(|(own, _)| own != path)
+                && !mounted
+                    .iter()
+                    .any(|old| was_lost(Path::new(path), Path::new(old)))
+        });
+        survey.new.extend(paths);
+    }
+    Ok(survey)
 }
 
 /// Whether a `missing` path is at, above or below a `mounted` one that has vanished.

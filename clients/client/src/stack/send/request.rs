@@ -53,21 +53,29 @@ pub(crate) async fn make_request<F: Frontend>(
             request.keep_images.push(spec.name.clone());
         }
     }
-    let paths = Vec::from_iter(decision.new_folders);
-    if options.is_dry_run {
-        for path in paths {
-            frontend.note(&format!("A deploy would create the folder {path}"));
-        }
-    } else if !paths.is_empty() {
+    if !options.is_dry_run && !decision.new_folders.is_empty() {
         // A refused deploy, such as one with a mistyped path, must leave no folder.
         judge(client, request.clone()).await?;
-        let folders = MakeFoldersRequest {
-            paths,
-            is_dry_run: false,
-        };
-        let made = client.host().make_folders(folders).await?.into_inner();
-        for path in made.missing {
-            frontend.note(&format!("Creating folder {path}"));
+    }
+    for (path, id) in decision.new_folders {
+        let other = view
+            .nodes
+            .iter()
+            .flatten()
+            .find(|node| node.id == id && id.to_string() != view.info.node_id);
+        let place = other.map_or_else(
+            || path.clone(),
+            |node| format!("{path} on {}", node.description.hostname),
+        );
+        if options.is_dry_run {
+            frontend.note(&format!("A deploy would create the folder {place}"));
+        } else {
+            frontend.note(&format!("Creating folder {place}"));
+            let folders = MakeFoldersRequest {
+                paths: vec![path],
+                is_dry_run: false,
+            };
+            client.host_of(Some(id)).make_folders(folders).await?;
         }
     }
     Ok(request)

@@ -3,7 +3,9 @@
 use std::path::Path;
 
 use model::object::VolumeContent;
-use model::spec::{Mount, MountKind, ProjectFacts, ServiceSpec, StackOrigin, StackSource, StackSpec};
+use model::spec::{
+    Mount, MountKind, ProjectFacts, Reading, ServiceMode, ServiceSpec, StackOrigin, StackSource, StackSpec,
+};
 use model::{ServiceId, template};
 
 use crate::admit::anonymous_volumes::without_renewal;
@@ -21,6 +23,8 @@ pub(super) struct DataPlace<'a> {
     identity: String,
     /// The id of the node that has the path; absent: any node.
     node: Option<String>,
+    /// For a path of any node: the id of the node on which the service has last used it.
+    last_node: Option<String>,
     /// Whether the client could look at the place. The console and a rollback see no folder.
     pub(super) is_in_sight: bool,
 }
@@ -53,6 +57,7 @@ pub(super) fn of<'a>(state: &State, stack: &StackSpec, spec: &'a ServiceSpec) ->
             mount,
             name,
             identity,
+            last_node: mount.node_path().and_then(|_| last_node(state, stack, spec)),
             node,
             is_in_sight,
         })
@@ -85,6 +90,21 @@ fn only_node(state: &State, spec: &ServiceSpec) -> Option<String> {
     suitable.next().is_none().then(|| first.id.to_string())
 }
 
+/// The node on which the single replica of a Compose service without constraints has last run.
+fn last_node(state: &State, stack: &StackSpec, spec: &ServiceSpec) -> Option<String> {
+    if stack.reading != Reading::Compose
+        || spec.mode != (ServiceMode::Replicated { replicas: 1 })
+        || !spec.task.placement.constraints.is_empty()
+    {
+        return None;
+    }
+    let service = state.services().find(|own| own.spec.name == spec.name)?;
+    let runs = state
+        .tasks_of_service(service.id)
+        .filter_map(|task| task.running_at.zip(task.node));
+    runs.max().map(|(_, node)| node.to_string())
+}
+
 impl DataPlace<'_> {
     pub(super) fn is_folder(&self) -> bool {
         self.name.starts_with('/')
@@ -102,7 +122,11 @@ impl DataPlace<'_> {
     fn is_kept_by(&self, new: &DataPlace<'_>) -> bool {
         match self.node {
             Some(_) => self.node == new.node && self.identity == new.identity,
-            None => self.identity == new.identity || self.name == new.name,
+            None => {
+                let nodes = self.last_node.as_ref().zip(new.node.as_ref());
+                nodes.is_none_or(|(was, is)| was == is)
+                    && (self.identity == new.identity || self.name == new.name)
+            }
         }
     }
 
@@ -124,6 +148,10 @@ impl DataPlace<'_> {
     /// Whether the place is known to have no data. Nobody sees into the storage of a driver.
     pub(super) fn is_empty(&self, state: &State, facts: &ProjectFacts) -> bool {
         (self.is_in_sight && facts.empty.contains(&self.name))
+            || self
+                .node
+                .as_ref()
+                .is_some_and(|node| facts.empty.contains(&format!("{node}:{}", self.name)))
             || (self.mount.disk_volume().is_some() && !may_have_data(state, &self.name))
     }
 
@@ -139,7 +167,8 @@ impl DataPlace<'_> {
     }
 
     pub(super) fn describe(&self, state: &State) -> String {
-        match self.node.as_ref().and_then(|id| id.parse().ok()) {
+        let node = self.node.as_ref().or(self.last_node.as_ref());
+        match node.and_then(|id| id.parse().ok()) {
             Some(node) => format!("{} on {}", self.name, host_name(state, node)),
             None if self.is_folder() => self.name.clone(),
             None => format!("volume {}", self.name),

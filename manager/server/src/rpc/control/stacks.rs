@@ -177,6 +177,7 @@ impl ControlRpc {
         let to = request.to.map(StackPoint::try_from).transpose()?;
         let options = admit::RollbackOptions {
             real_paths: request.real_paths,
+            empty_folders: request.empty_folders,
             starts_empty: request.starts_empty,
             opens_routes: request.opens_routes,
         };
