@@ -60,7 +60,10 @@ impl GuardRequest {
         // The specs of a rollback, and of an edit in the console, include the changes of commands.
         let is_from_files =
             kind == RevisionKind::Deploy && stack.source.as_ref().is_none_or(|source| !source.is_edited);
-        let specs = stack.services.iter().filter(|_| is_from_files);
+        let specs = stack
+            .services
+            .iter()
+            .filter(|spec| is_from_files && !stack.merged_services.contains(&spec.name));
         Self {
             stack: stack.namespace.clone(),
             written: specs.flat_map(guards_of).collect(),

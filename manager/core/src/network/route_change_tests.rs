@@ -1160,13 +1160,18 @@ fn a_guard_is_manual_until_files_have_it() {
     for (name, between, goes_back, is_refused) in [
         ("other files", routed("s_other", "a", &[]), false, true),
         ("no route", routed("web", "a", &[]), false, true),
+        ("merged", closed.clone(), false, true),
         ("written", closed.clone(), false, false),
         ("written and undone", closed, true, true),
     ] {
         let mut sim = Sim::new(2);
         deploy(&mut sim, vec![open.clone()]);
         sim.update(close);
-        let decision = admit::deploy_stack(&sim.state, stack_of("s", between), false, sim.now, &mut sim.ids);
+        let mut between = stack_of("s", between);
+        between
+            .merged_services
+            .extend((name == "merged").then(|| "web".to_owned()));
+        let decision = admit::deploy_stack(&sim.state, between, false, sim.now, &mut sim.ids);
         sim.admit(decision);
         if goes_back {
             let back = admit::rollback_stack(&sim.state, "s", None, sim.now, &mut sim.ids);

@@ -48,6 +48,8 @@ pub(crate) async fn make_request<F: Frontend>(
         stack
             .services
             .extend(decision.only_scaled.iter().map(proto::types::ServiceSpec::from));
+        let merged = decision.only_scaled.iter().chain(&decision.settled);
+        stack.merged_services = merged.map(|spec| spec.name.clone()).collect();
         for spec in &decision.settled {
             stack.services.push(spec.into());
             request.keep_images.push(spec.name.clone());
