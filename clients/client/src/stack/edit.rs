@@ -393,6 +393,7 @@ impl OpenedStack {
         }
         Ok(DeployDecision {
             new_folders: Default::default(),
+            bridges: Vec::new(),
             converted,
             only_scaled: Vec::new(),
             settled,

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use deploy::Converted;
-use model::spec::{Reading, ServiceSpec, StackSource, StackSpec};
+use model::spec::{NetworkSpec, Reading, ServiceSpec, StackSource, StackSpec};
 use model::{Level, NodeId};
 use proto::control::Info;
 
@@ -32,6 +32,8 @@ pub(crate) struct DeployDecision {
     pub earlier: Vec<Arc<ServiceSpec>>,
     /// The folders that are made before the deploy, with their nodes.
     pub new_folders: BTreeMap<String, NodeId>,
+    /// The networks of the cluster that replace unused bridges of the called node.
+    pub bridges: Vec<NetworkSpec>,
 }
 
 /// Decides, refuses, or names the first answer that the `view` lacks. With that answer, it repeats its messages and gets further.
@@ -84,7 +86,8 @@ pub(crate) fn decide(
         )?;
     }
     manifest_gaps::check_names(view, out, project, &stack.services)?;
-    external_networks::check(view, &stack.external_networks)?;
+    let bridges =
+        external_networks::bridges(view, &stack.external_networks, is_compose && !project.is_commit())?;
     levels::write_jobs(view, &mut stack.services)?;
     if is_compose {
         if let Some(text) = options.stop_timeout.and(levels::timeout_warning(&view.info)) {
@@ -103,6 +106,7 @@ pub(crate) fn decide(
     let settled = unnamed_workloads::take_changed(&mut converted, draft.unnamed.clone());
     Ok(DeployDecision {
         new_folders: new_folders::choose(view, out, &mut converted),
+        bridges,
         converted,
         only_scaled,
         settled,

@@ -1,22 +1,75 @@
-//! Explains an external network that exists only for the single containers of one host.
+//! Decides about an external network that `docker network create` has made without a driver. The managers do not know such a bridge.
 
-use model::spec::HOST_NETWORK;
+use model::spec::{HOST_NETWORK, NetworkSpec};
 
-use super::view::{ClusterView, Halt, ViewQuestion, need};
+use super::view::{ClusterView, Halt, HostBridge, ViewQuestion, need};
 use crate::stack::frontend::StackError;
 
-/// Refuses a network that `docker network create` made without a driver. The managers do not know it, and would call it missing.
-pub(super) fn check(view: &ClusterView, external: &[String]) -> Result<(), Halt> {
+/// Returns the bridges that become networks of the cluster, and refuses the others.
+pub(super) fn bridges(
+    view: &ClusterView,
+    external: &[String],
+    may_replace: bool,
+) -> Result<Vec<NetworkSpec>, Halt> {
+    let mut replacements = Vec::new();
     for name in external {
         if ![HOST_NETWORK, "bridge", "none"].contains(&name.as_str())
-            && need(view.host_networks.as_ref(), ViewQuestion::HostNetworks)?.contains(name)
+            && let Some(bridge) = need(view.host_networks.as_ref(), ViewQuestion::HostNetworks)?.get(name)
             && !need(view.networks.as_ref(), ViewQuestion::Networks)?.contains(name)
         {
-            return Err(StackError::Refused(format!(
-                "the external network {name} is a bridge for the single containers of one host, and services need a network of the cluster: replace it with `rswarm network rm {name} && rswarm network create --attachable {name}`"
-            ))
-            .into());
+            let Some(spec) = replacement(bridge).filter(|_| may_replace) else {
+                return Err(StackError::Refused(format!(
+                    "the external network {name} is a bridge for the single containers of one host, and services need a network of the cluster: stop its containers, and replace it with `rswarm network rm {name} && rswarm network create --attachable {name}`"
+                ))
+                .into());
+            };
+            if !replacements.contains(&spec) {
+                replacements.push(spec);
+            }
         }
     }
-    Ok(())
+    Ok(replacements)
+}
+
+/// Absent: a container or a setting of the bridge would be affected.
+fn replacement(bridge: &HostBridge) -> Option<NetworkSpec> {
+    let own = &bridge.spec;
+    let is_plain = own.options.is_empty() && own.subnets.is_empty();
+    (bridge.is_unused && is_plain).then(|| NetworkSpec {
+        driver: "overlay".into(),
+        attachable: true,
+        ..own.clone()
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_unused_plain_bridge_is_replaced() {
+        for (is_unused, subnet, may_replace, is_replaced) in [
+            (true, None, true, true),
+            (false, None, true, false),
+            (true, Some("10.9.0.0/24"), true, false),
+            (true, None, false, false),
+        ] {
+            let spec = NetworkSpec {
+                internal: true,
+                subnets: Vec::from_iter(subnet.map(|text| text.parse().unwrap())),
+                ..NetworkSpec::default()
+            };
+            let view = ClusterView {
+                host_networks: Some([("proxy".to_owned(), HostBridge { spec, is_unused })].into()),
+                networks: Some(Vec::new()),
+                ..ClusterView::default()
+            };
+            let made = bridges(&view, &["proxy".to_owned()], may_replace).ok();
+            assert_eq!(
+                made.map(|all| all[0].attachable && all[0].internal),
+                is_replaced.then_some(true),
+                "{is_unused} {subnet:?} {may_replace}"
+            );
+        }
+    }
 }

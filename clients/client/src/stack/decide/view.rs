@@ -5,13 +5,20 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use model::object::{Node, Service, Task};
-use model::spec::{ServiceSpec, StackSource};
+use model::spec::{NetworkSpec, ServiceSpec, StackSource};
 use model::{Level, NodeId, ServiceId};
 use proto::control::Info;
 use proto::host::{Container, Volume};
 
 use super::docker_data::DockerAnswer;
 use crate::stack::frontend::StackError;
+
+/// A network for the single containers of the called host.
+pub(crate) struct HostBridge {
+    pub spec: NetworkSpec,
+    /// Whether it is known that no container has it, not even a stopped one.
+    pub is_unused: bool,
+}
 
 /// What a deploy has read. A part never changes once it is there.
 #[derive(Default)]
@@ -34,7 +41,7 @@ pub(crate) struct ClusterView {
     pub reported: BTreeSet<String>,
     pub leader_level: Option<Option<Level>>,
     pub managers_know_restarts: Option<bool>,
-    pub host_networks: Option<Vec<String>>,
+    pub host_networks: Option<BTreeMap<String, HostBridge>>,
     pub node_volumes: Option<Vec<NodeVolumeList>>,
     pub compose: Option<Vec<ComposeAnswer>>,
     pub docker: Option<Vec<DockerAnswer>>,

@@ -1,12 +1,14 @@
 //! Turns a decision into its request.
 
-use model::spec::StackSpec;
+use model::spec::{NetworkSpec, StackSpec};
 use proto::control::DeployStackRequest;
-use proto::host::MakeFoldersRequest;
+use proto::control::spec::Spec;
+use proto::host::{HostNetworkRequest, MakeFoldersRequest};
+use proto::types::Kind;
 
 use super::finished_builds::FinishedBuilds;
 use super::with_images::{Deploy, judge};
-use crate::calls::Client;
+use crate::calls::{CallError, Client};
 use crate::stack::decide::decision::DeployDecision;
 use crate::stack::decide::options::DeployOptions;
 use crate::stack::decide::view::ClusterView;
@@ -23,7 +25,22 @@ pub(crate) async fn make_request<F: Frontend>(
     strict: bool,
     finished: &mut FinishedBuilds,
 ) -> Result<DeployStackRequest, F::Error> {
-    let (converted, stored) = (decision.converted, view.stored());
+    let (mut converted, stored) = (decision.converted, view.stored());
+    for network in decision.bridges {
+        let change = format!("the unused bridge {} with a network of the cluster", network.name);
+        if options.is_dry_run {
+            frontend.note(&format!("A deploy would replace {change}"));
+            // The managers plan nothing while an external network is missing.
+            converted
+                .stack
+                .external_networks
+                .retain(|name| *name != network.name);
+            converted.stack.networks.push(network);
+        } else {
+            frontend.note(&format!("Replacing {change}"));
+            replace_bridge(client, &network).await?;
+        }
+    }
     let deploy = Deploy {
         image_mounts: &converted.image_mounts,
         removed: &view.removed,
@@ -81,4 +98,18 @@ pub(crate) async fn make_request<F: Frontend>(
         }
     }
     Ok(request)
+}
+
+/// The bridge goes last, so that a refusal leaves it. The host refuses if a container has started in it meanwhile.
+async fn replace_bridge<E: CallError>(client: &Client<E>, network: &NetworkSpec) -> Result<(), E> {
+    let made = client.create(Spec::Network(network.into())).await?;
+    let request = HostNetworkRequest {
+        network: network.name.clone(),
+    };
+    let removed = client.host().remove_host_network(request).await;
+    if let Err(status) = removed {
+        client.remove(Kind::Network, made.id, false).await?;
+        return Err(status.into());
+    }
+    Ok(())
 }
