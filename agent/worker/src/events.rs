@@ -82,11 +82,9 @@ impl EventSubject for Task {
         attributes.extend(own.map(|(key, value)| (key.to_owned(), value)));
         if let Some(of_project) = model::compose_names::ProjectContainer::of_view(self) {
             of_project.add_labels(self.slot, &mut attributes);
-            attributes.extend(
-                of_project
-                    .given_name
-                    .map(|name| ("name".to_owned(), name.to_owned())),
-            );
+            let given = of_project.given_name.map(str::to_owned);
+            let name = of_project.name(self.slot).or(given);
+            attributes.extend(name.map(|name| ("name".to_owned(), name)));
         }
         (self.container_number().container_id(), attributes)
     }

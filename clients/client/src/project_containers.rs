@@ -220,6 +220,15 @@ impl NamedService {
         !earlier_runs.take(self.tasks.len()).any(|task| task.id == found)
     }
 
+    /// The [`Self::task`], if it is on another node than this earlier container.
+    pub fn moved_from(&self, container: &Container) -> Option<&Arc<Task>> {
+        let earlier = self
+            .tasks
+            .iter()
+            .find(|task| task.id.to_string() == container.task)?;
+        self.task().filter(|task| task.node != earlier.node)
+    }
+
     /// What an inspection shows while there is no [`Self::task`].
     pub fn as_created(&self, name: &str) -> ContainerDetails {
         let task = Task {
@@ -391,6 +400,37 @@ mod tests {
     use model::spec::{STACK_LABEL, ServiceSpec};
 
     use super::*;
+
+    #[test]
+    fn a_container_has_moved_if_its_successor_has_started_on_another_node() {
+        let spec = ServiceSpec {
+            name: "db".into(),
+            ..ServiceSpec::default()
+        };
+        let service = Arc::new(Service::new(model::ServiceId(1), Default::default(), spec));
+        let mut named = NamedService::called(&service, "db").unwrap();
+        let task = |fence: u64, node, has_started: bool| {
+            Arc::new(Task {
+                id: TaskId(fence.into()),
+                fence,
+                node: Some(model::NodeId(node)),
+                running_at: has_started.then_some(model::Timestamp(1)),
+                ..Task::default()
+            })
+        };
+        let ended = Container {
+            task: TaskId(1).to_string(),
+            ..Container::default()
+        };
+        for (node, has_started, has_moved) in [(1, true, false), (2, false, false), (2, true, true)] {
+            named.tasks = vec![task(1, 1, true), task(2, node, has_started)];
+            assert_eq!(
+                named.moved_from(&ended).is_some(),
+                has_moved,
+                "{node} {has_started}"
+            );
+        }
+    }
 
     #[test]
     fn a_name_means_a_service_one_of_its_replicas_or_too_much() {

@@ -18,7 +18,7 @@ pub(crate) mod top;
 mod update;
 pub(crate) mod wait;
 
-pub(crate) use find::find;
+pub(crate) use find::{find, service_of};
 
 /// The endpoints of this module.
 pub(crate) fn routes() -> Router {

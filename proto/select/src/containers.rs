@@ -28,12 +28,12 @@ pub fn is_running(container: &Container) -> bool {
     ["running", "paused", "restarting"].contains(&container.state.as_str())
 }
 
-/// The name that users see: the `container_name` of a task, if it has one.
+/// The name that users see: in a project, the one that Compose would give.
 pub fn shown_name(container: &Container) -> &str {
-    if container.has_given_name {
-        &container.compose_name
-    } else {
+    if container.compose_name.is_empty() {
         &container.name
+    } else {
+        &container.compose_name
     }
 }
 

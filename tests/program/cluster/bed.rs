@@ -378,9 +378,13 @@ impl Bed {
     /// Names and processes of containers that run on a host, of tasks whose names begin so.
     pub(crate) fn containers(&self, number: u8, name: &str) -> Result<BTreeMap<String, u64>, Failed> {
         let rows = self.rows(number, "ps --format json")?;
-        let pairs = rows
-            .iter()
-            .filter_map(|row| Some((row["Names"].as_str()?.to_owned(), row["Pid"].as_u64()?)));
+        let pairs = rows.iter().filter_map(|row| {
+            let of_task = row["Labels"]["com.docker.swarm.task.name"].as_str();
+            Some((
+                of_task.or(row["Names"].as_str())?.to_owned(),
+                row["Pid"].as_u64()?,
+            ))
+        });
         Ok(pairs.filter(|(n, _)| n.starts_with(name)).collect())
     }
 

@@ -30,7 +30,7 @@ const EXCUSED: &[(&str, &[&str])] = &[
         "swarm add", "swarm upgrade", "pull", "push", "image pull", "image push", "compose push", "route renew", "issuer", "grant",
     ]),
     ("It changes one container or the images of one host. The simulation of single containers and the tests of one host cover that.", &[
-        "create", "rename", "update", "attach", "cp", "commit", "network connect", "network disconnect",
+        "create", "rename", "update", "attach", "cp", "commit",
         "rmi", "tag", "load", "import", "image load", "image import", "image tag", "image rm",
     ]),
     ("No workload has what it changes: a lock, a schedule, people or a full network.", &[

@@ -9,7 +9,7 @@ use proto::host::{
     ChangeContainerReply, ChangeContainerRequest, PauseContainer, StartContainer, StopContainer,
 };
 
-use super::find::{find, service_of};
+use super::find::{check_not_moved, find, service_of};
 use crate::daemon::Daemon;
 use crate::error::ApiError;
 use crate::http::request::{Params, Path};
@@ -41,8 +41,10 @@ pub(super) async fn change(
         let reply = match reply {
             Some(reply) => reply,
             None => {
+                let found = found?;
+                check_not_moved(&daemon, &id, &found).await?;
                 let request = ChangeContainerRequest {
-                    container: found?.id,
+                    container: found.id,
                     change: Some(change),
                 };
                 daemon.host().change_container(request).await?.into_inner()

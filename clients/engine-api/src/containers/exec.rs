@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
+use super::find::{check_not_moved, find};
 use crate::daemon::Daemon;
 use crate::error::ApiError;
 use crate::http::body::first_json;
@@ -84,7 +85,13 @@ pub(crate) async fn create(
     JsonBody(body): JsonBody,
 ) -> Result<(StatusCode, Json<Value>), ApiError> {
     let start = prepared(&id, &body)?;
-    let created = daemon.host().create_exec(start).await?.into_inner();
+    let created = daemon.host().create_exec(start).await;
+    if created.is_err()
+        && let Ok(found) = find(&daemon, &id).await
+    {
+        check_not_moved(&daemon, &id, &found).await?;
+    }
+    let created = created?.into_inner();
     Ok((StatusCode::CREATED, Json(json!({"Id": created.id}))))
 }
 

@@ -1,7 +1,10 @@
 //! Finds the container that a client names.
 
+use std::time::Duration;
+
 use axum::http::StatusCode;
 use client::project_containers::NamedService;
+use model::object::Task;
 use proto::host::{Container, ContainerDetails, ContainerRequest, ListContainersRequest};
 
 use crate::daemon::Daemon;
@@ -9,6 +12,8 @@ use crate::error::ApiError;
 
 /// Number of digits of an ID that lists show.
 const SHORT_ID: usize = 12;
+/// Longest wait for the managers in a request that the host can answer alone.
+const MANAGER_LIMIT: Duration = Duration::from_secs(2);
 
 async fn all(daemon: &Daemon) -> Result<Vec<Container>, ApiError> {
     let request = ListContainersRequest {
@@ -42,7 +47,7 @@ pub(crate) async fn find(daemon: &Daemon, reference: &str) -> Result<Container, 
 }
 
 /// The service of a container that [`find`] has `found`. If this host has none, the name may be that of a stopped or distant Compose service.
-pub(super) async fn service_of(
+pub(crate) async fn service_of(
     daemon: &Daemon,
     reference: &str,
     found: &Result<Container, ApiError>,
@@ -62,14 +67,41 @@ pub(super) async fn service_of(
     Ok(named.filter(|named| found.is_ok() || named.has_compose_name))
 }
 
+fn elsewhere(name: &str, task: &Task) -> ApiError {
+    let text = format!(
+        "No such container: {name} is the task {}, which has no container on this host: use the same command of `rswarm`",
+        task.name()
+    );
+    ApiError::new(StatusCode::NOT_FOUND, text)
+}
+
+/// Refuses a name of Compose that has moved to another node. The container that it has left here would pass for a stopped service.
+pub(super) async fn check_not_moved(
+    daemon: &Daemon,
+    reference: &str,
+    found: &Container,
+) -> Result<(), ApiError> {
+    let name = reference.trim_start_matches('/');
+    if found.compose_name != name || select::containers::is_running(found) {
+        return Ok(());
+    }
+    let client = daemon.with_errors();
+    let answer = tokio::time::timeout(MANAGER_LIMIT, NamedService::find(&client, name)).await;
+    if let Ok(Ok(Some(named))) = answer
+        && let Some(task) = named.moved_from(found)
+    {
+        return Err(elsewhere(name, task));
+    }
+    Ok(())
+}
+
 /// Returns everything about the container that [`find`] finds.
 pub(super) async fn find_details(daemon: &Daemon, reference: &str) -> Result<ContainerDetails, ApiError> {
     let name = reference.trim_start_matches('/');
-    let is_wanted =
-        |details: &ContainerDetails| details.container.as_ref().is_some_and(|c| is_exact(c, name));
     if let Ok(details) = daemon.container(name).await
-        && is_wanted(&details)
+        && let Some(found) = details.container.as_ref().filter(|c| is_exact(c, name))
     {
+        check_not_moved(daemon, name, found).await?;
         return Ok(details);
     }
     let found = find(daemon, name).await;
@@ -79,11 +111,7 @@ pub(super) async fn find_details(daemon: &Daemon, reference: &str) -> Result<Con
         let Some(task) = named.task() else {
             return Ok(named.as_created(name));
         };
-        let text = format!(
-            "No such container: {name} is the task {}, which has no container on this host: use the same command of `rswarm`",
-            task.name()
-        );
-        return Err(ApiError::new(StatusCode::NOT_FOUND, text));
+        return Err(elsewhere(name, task));
     }
     daemon.container(&found?.id).await
 }

@@ -27,7 +27,7 @@ fn member(container: &Container, id: &str, name: &str) -> Option<Value> {
         address => format!("{address}/{prefix}"),
     };
     Some(json!({
-        "Name": container.name, "EndpointID": container.id, "MacAddress": endpoint.mac,
+        "Name": select::containers::shown_name(container), "EndpointID": container.id, "MacAddress": endpoint.mac,
         "IPv4Address": with_prefix(&endpoint.address, endpoint.prefix), "IPv6Address": with_prefix(&endpoint.address6, endpoint.prefix6),
     }))
 }
@@ -36,6 +36,17 @@ fn member(container: &Container, id: &str, name: &str) -> Option<Value> {
 mod tests {
     use super::*;
     use proto::host::Endpoint;
+
+    #[test]
+    fn the_container_of_a_project_has_its_name_of_compose() {
+        let container = Container {
+            name: "shop_db.1.x".into(),
+            compose_name: "shop-db-1".into(),
+            network_mode: "host".into(),
+            ..Container::default()
+        };
+        assert_eq!(member(&container, "ffff", "host").unwrap()["Name"], "shop-db-1");
+    }
 
     #[test]
     fn a_container_is_shown_in_its_networks_only() {

@@ -11,7 +11,6 @@ use crate::daemon::Daemon;
 use crate::error::ApiError;
 use crate::http::request::{JsonBody, Path};
 use crate::http::uninterrupted::uninterrupted;
-use client::project_containers::NamedService;
 use client::spec::{self, decode};
 
 #[derive(Default, Deserialize)]
@@ -58,17 +57,19 @@ pub(super) async fn connect(
         let (name, id) = joinable(&daemon, &id).await?;
         let mut wanted = spec::endpoint(&name, &body)?;
         wanted.network.network = id;
-        let found = containers::find(&daemon, &request.container).await?;
-        let request = ConnectContainerRequest {
-            container: found.id.clone(),
+        let found = containers::find(&daemon, &request.container).await;
+        let named = containers::service_of(&daemon, &request.container, &found).await?;
+        let mut request = ConnectContainerRequest {
+            container: request.container,
             network: Some(wanted.network),
             links: wanted.links,
         };
-        if let Some(named) = NamedService::of(&daemon.with_errors(), &found.id, Some(&found)).await?
+        if let Some(named) = named
             && let Some(warnings) = named.connect(&daemon.with_errors(), &request).await?
         {
-            return Ok(logged(&found.id, &warnings));
+            return Ok(logged(&request.container, &warnings));
         }
+        request.container = found?.id;
         daemon.host().connect_container(request).await?;
         Ok(StatusCode::OK)
     })
@@ -85,17 +86,19 @@ pub(super) async fn disconnect(
     uninterrupted(async move {
         // The configuration of the container contains names.
         let (name, _) = joinable(&daemon, &id).await?;
-        let found = containers::find(&daemon, &request.container).await?;
-        let request = DisconnectContainerRequest {
-            container: found.id.clone(),
+        let found = containers::find(&daemon, &request.container).await;
+        let named = containers::service_of(&daemon, &request.container, &found).await?;
+        let mut request = DisconnectContainerRequest {
+            container: request.container,
             network: name,
             force: request.force,
         };
-        if let Some(named) = NamedService::of(&daemon.with_errors(), &found.id, Some(&found)).await?
+        if let Some(named) = named
             && let Some(warnings) = named.disconnect(&daemon.with_errors(), &request.network).await?
         {
-            return Ok(logged(&found.id, &warnings));
+            return Ok(logged(&request.container, &warnings));
         }
+        request.container = found?.id;
         daemon.host().disconnect_container(request).await?;
         Ok(StatusCode::OK)
     })

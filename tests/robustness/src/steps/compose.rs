@@ -63,6 +63,21 @@ pub(crate) const STEPS: &[Action] = &[
         ..ANYWHERE
     },
     Action {
+        name: "compose-foreground",
+        place: Place::First,
+        needs: "up --foreground",
+        run: foreground,
+        ..ANYWHERE
+    },
+    Action {
+        name: "compose-connect",
+        // Both came with the same release.
+        needs: "up --foreground",
+        commands: &["network connect", "network disconnect"],
+        run: connect,
+        ..ANYWHERE
+    },
+    Action {
         name: "compose-down-service",
         needs: "down --dry-run",
         run: |turn| down_service(turn, ""),
@@ -191,6 +206,33 @@ fn observe(turn: &Turn) -> Outcome {
     ));
     up_at_home(turn)?;
     observed.map(drop)
+}
+
+/// The command ends with a service that runs once, and not before it.
+fn foreground(turn: &Turn) -> Outcome {
+    let has_ended = "rswarm compose ps -a migrate | grep Exited";
+    turn.insist(&format!("{COMPOSE} up --foreground migrate && {has_ended}"))
+        .map(drop)
+}
+
+/// A container on any node joins a network and leaves it, and keeps its process.
+fn connect(turn: &Turn) -> Outcome {
+    let before = processes(turn, STORE);
+    turn.insist("rswarm network inspect edge || rswarm network create -d overlay edge")?;
+    let is_member = "rswarm network inspect edge | grep notes-store-1";
+    turn.insist(&format!(
+        "rswarm network connect edge notes-store-1 && {is_member} && rswarm network disconnect edge notes-store-1 && ! {is_member}"
+    ))?;
+    turn.insist("! rswarm network inspect edge || rswarm network rm edge")?;
+    let after = processes(turn, STORE);
+    if turn.round.events.len() == 1 && turn.round.troubles() == 0 && after != before {
+        return Err(Check::SuccessHasItsEffect.broken(
+            "restarted",
+            STORE,
+            format!("{before:?}, then {after:?}"),
+        ));
+    }
+    Ok(())
 }
 
 /// A preview removes nothing, and `down` removes only the named service. That comes back with its rows.

@@ -106,7 +106,7 @@ async fn row(
         .into_iter()
         .find(|own| own.companion == task.viewed_name())
         .and_then(|own| own.given_name);
-    (found.name, found.has_given_name) = (given.map_or(name, str::to_owned), false);
+    (found.name, found.compose_name) = (given.map_or(name, str::to_owned), String::new());
     found.ports = ports().map(proto::types::PortSpec::from).collect();
     let publishers = ports().map(|port| {
         let address = if port.host_ip.is_empty() { "0.0.0.0" } else { &port.host_ip };

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use client::docker;
+use model::compose_names::ProjectContainer;
 use model::object::{Network, Node, Object, Service, Task};
 use model::spec::Family;
 use model::{NetworkId, NodeId, ServiceId};
@@ -78,8 +79,9 @@ fn describe(
     let containers: serde_json::Map<String, Value> = (members.iter())
         .map(|(addresses, task)| {
             let node = task.node.and_then(|id| nodes.get(&id));
+            let of_compose = ProjectContainer::of_view(task).and_then(|own| own.name(task.slot));
             let shown = json!({
-                "Name": task.container_name(),
+                "Name": of_compose.unwrap_or_else(|| task.container_name()),
                 "IPv4Address": address_of(addresses, Family::V4), "IPv6Address": address_of(addresses, Family::V6),
                 "Node": node.map(|n| n.description.hostname.clone()),
                 "EndpointIP": node.map(|n| host(n)),
