@@ -29,6 +29,12 @@ impl Dockerd {
             "exec-opts": ["native.cgroupdriver=cgroupfs"],
             "default-cgroupns-mode": "private",
             "storage-driver": "overlay2",
+            // They begin as the default pools do, but leave out the subnet that drawn projects name.
+            "default-address-pools": [
+                {"base": "172.17.0.0/16", "size": 16},
+                {"base": "172.18.0.0/15", "size": 16},
+                {"base": "172.20.0.0/14", "size": 20},
+            ],
             "iptables": false,
             "ip6tables": false,
             "log-level": "warn",
