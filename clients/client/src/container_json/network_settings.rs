@@ -219,7 +219,6 @@ pub(super) fn inspected<'a>(
         settings.ports = bindings(&details.ports, exposed);
     }
     if container.pid > 0 {
-        settings.sandbox_id = &container.id;
         // A path that `nsenter --net` takes.
         settings.sandbox_key = format!("/proc/{}/ns/net", container.pid);
     }

@@ -55,6 +55,7 @@ own-fields:
   - default/Address|Address6|MonitorIsDefault|SwapBytes
 engine-parts:
   - blank containers/HostnamePath|HostsPath|ResolvConfPath
+  - blank containers/NetworkSettings/SandboxID
   - missing info/CDISpecDirs|Containerd|ContainerdCommit|FirewallBackend|InitBinary|InitCommit|RuncCommit
   - missing info/NEventsListener|NFd|NGoroutines
   - missing networks/Peers
