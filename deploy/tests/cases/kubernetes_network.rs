@@ -141,7 +141,8 @@ fn the_annotations_of_traefik_and_of_rswarm_have_their_effect_or_are_refused() {
         let head = "apiVersion: networking.k8s.io/v1\nkind: Ingress\nmetadata:\n  name: own\n  annotations:";
         let spec =
             "spec: {rules: [{host: a.test}], defaultBackend: {service: {name: web, port: {number: 80}}}}";
-        let text = format!("{head}\n    {key}: '{value}'\n{spec}\n---\n{base}");
+        let users = "{apiVersion: v1, kind: Secret, metadata: {name: cert}, stringData: {auth: 'a:b'}}";
+        let text = format!("{head}\n    {key}: '{value}'\n{spec}\n---\n{users}\n---\n{base}");
         let result = rewritten_with(&text, ManifestOptions::default());
         assert_eq!(result.is_ok(), wanted.is_ok(), "{value}: {result:?}");
         let (Ok(result) | Err(result)) = result;

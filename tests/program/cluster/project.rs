@@ -499,6 +499,6 @@ fn serves_a_unit(bed: &Bed) -> Outcome {
         equal("running tasks", bed.running(1, "unit_app")?.len(), 0)?;
     }
     fs::remove_dir(&data)?;
-    contains(&typed(bed, 1, &folder, "compose create", 0)?, "mount its disk")?;
+    contains(&typed(bed, 1, &folder, "compose create", 0)?, "mount the disk")?;
     equal("the folder is back", data.exists(), false)
 }

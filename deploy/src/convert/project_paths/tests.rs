@@ -423,7 +423,7 @@ fn a_file_is_stored_once_under_a_name_that_stays_when_the_project_moves() {
 fn the_docker_socket_is_named_once_and_each_missing_path_of_the_nodes() {
     let socket = "'/var/run/docker.sock:/var/run/docker.sock'";
     let text = file(
-        &format!("volumes: [{socket}, '/srv:/d', '/p/conf:/c']"),
+        &format!("volumes: [{socket}, '/srv:/d:ro', '/p/conf:/c']"),
         &format!("volumes: [{socket}]"),
         "",
     );
