@@ -174,9 +174,8 @@ fn image_name(spec: &ServiceSpec) -> &str {
 fn has_variable_in(spec: &ServiceSpec, folder: &Path) -> bool {
     let mut variables = spec
         .task
-        .container
-        .env
-        .iter()
+        .containers()
+        .flat_map(|container| &container.env)
         .filter_map(|entry| entry.split_once('='));
     variables.any(|(_, value)| Path::new(value).starts_with(folder))
 }

@@ -11,7 +11,6 @@ use super::{
 };
 use crate::overlay_path::OverlayPath;
 use crate::sys::netlink::{APPEND, MESSAGE_HEADER, find};
-use crate::tables::sets::FORMER_SETS;
 use rule::Rule;
 
 /// The type of a value. It decides how constants are printed.
@@ -50,8 +49,8 @@ struct Chain {
 }
 
 impl Batch {
-    /// The table with its sets, its chains and their rules.
-    pub(crate) fn listing(&self) -> String {
+    /// The table with its sets, its chains and their rules. It leaves out the `unused_sets`.
+    pub(crate) fn listing(&self, unused_sets: &[&str]) -> String {
         let family = match i32::from(self.family) {
             libc::NFPROTO_INET => "inet",
             libc::NFPROTO_IPV4 => "ip",
@@ -99,7 +98,7 @@ impl Batch {
                 other => panic!("the listing does not know messages of type {other}"),
             }
         }
-        sets.retain(|set| !FORMER_SETS.contains(&set.name.as_str()));
+        sets.retain(|set| !unused_sets.contains(&set.name.as_str()));
         let sets = sets.iter().map(|set| set.print(family));
         let blocks: Vec<String> = sets.chain(chains.iter().map(Chain::print)).collect();
         format!("table {family} {} {{\n{}}}\n", self.table, blocks.join("\n"))
