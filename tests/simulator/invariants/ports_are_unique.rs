@@ -1,5 +1,5 @@
 //! No two services publish the same port: in the whole cluster for ingress ports, and on the same node for host ports
-//! (I30).
+//! (I30). A stopped service publishes none.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use super::Seen;
 
 pub(super) fn check(seen: &Seen<'_>) -> Result<(), String> {
     let mut cluster = BTreeMap::new();
-    for service in seen.after.services() {
+    for service in seen.after.services().filter(|s| !s.is_stopped) {
         for port in service
             .endpoint
             .ports

@@ -726,6 +726,24 @@ impl Cluster {
         self.healthy_moves.extend(well);
     }
 
+    /// A stopped service cannot start while another one has its port, so its user removes that port.
+    fn give_up_taken_ports(&mut self) -> Result<(), String> {
+        let now = self.managers.log_now(self.now);
+        for service in Vec::from_iter(self.state.services().filter(|s| s.is_stopped).cloned()) {
+            let others = self.state.services().filter(|s| s.id != service.id);
+            let taken = BTreeSet::from_iter(others.flat_map(|s| &s.spec.endpoint.ports).map(|p| p.published));
+            let mut spec = (*service.spec).clone();
+            spec.endpoint
+                .ports
+                .retain(|p| p.published == 0 || !taken.contains(&p.published));
+            if spec.endpoint.ports.len() < service.spec.endpoint.ports.len() {
+                let made = admit::update_service(&self.state, &service.id.to_string(), None, spec, now);
+                self.ask("ports given up", made)?;
+            }
+        }
+        Ok(())
+    }
+
     /// Corrects the mistakes of users: afterwards, all nodes accept tasks, and all services have an image that works.
     pub(super) fn repair(&mut self) -> Result<(), String> {
         self.disturbed();
@@ -749,6 +767,7 @@ impl Cluster {
             );
             self.ask("nodes activated", made)?;
         }
+        self.give_up_taken_ports()?;
         self.start_stopped()?;
         let services: Vec<_> = self.state.services().cloned().collect();
         for service in services {
