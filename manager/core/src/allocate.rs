@@ -5,7 +5,7 @@ mod address;
 mod endpoint;
 mod port;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -22,7 +22,7 @@ pub(crate) use endpoint::{
 };
 pub(crate) use port::{free_port, ports_on};
 
-use self::address::{Search, free_address, is_in_range};
+use self::address::{Search, is_in_range, new_address};
 use crate::state::{Scratch, State};
 
 /// Gives new tasks their addresses. If no address is free, the task stays New, and its status and `report` contain the
@@ -35,7 +35,6 @@ pub(crate) fn allocate(
 ) {
     // The search through a full network takes long, and no address becomes free during this loop.
     let mut refused: BTreeMap<Vec<NetworkId>, String> = BTreeMap::new();
-    let mut awaited = None;
     for task in open.iter_mut().filter(|t| t.status.state == TaskState::New) {
         if !scratch.has_room(task.service) {
             continue;
@@ -43,8 +42,7 @@ pub(crate) fn allocate(
         let host_ports = host_ports(scratch, task);
         let networks = networks_of(scratch, task);
         let known = refused.get(&networks).cloned();
-        let spared = &*awaited.get_or_insert_with(|| awaited_vips(scratch));
-        match known.map_or_else(|| addresses(scratch, &networks, task, spared), Err) {
+        match known.map_or_else(|| addresses(scratch, &networks, task), Err) {
             Ok(addresses) => {
                 *task = scratch.change_task(task, |t| {
                     t.addresses = addresses;
@@ -76,18 +74,13 @@ fn networks_of(state: &State, task: &Task) -> Vec<NetworkId> {
     }
 }
 
-fn addresses(
-    state: &State,
-    networks: &[NetworkId],
-    task: &Task,
-    awaited: &AwaitedVips,
-) -> Result<Vec<(NetworkId, IpAddr)>, String> {
+fn addresses(state: &State, networks: &[NetworkId], task: &Task) -> Result<Vec<(NetworkId, IpAddr)>, String> {
     let search = Search::Inner(task.id.0);
     let mut given = Vec::new();
     for id in networks {
         let network = (state.network(*id)).ok_or_else(|| format!("network {id} does not exist any more"))?;
         for family in network.spec.families() {
-            let address = new_address(state, network, *family, search, &[], awaited).ok_or_else(|| {
+            let address = new_address(state, network, *family, search, &[]).ok_or_else(|| {
                 format!(
                     "network {} has {} left: remove tasks, or add a subnet (rswarm network update --subnet-add)",
                     network.spec.name,
@@ -106,51 +99,16 @@ pub(crate) fn addresses_after_move(
     task: &Task,
     networks: &[model::spec::NetworkAttachment],
 ) -> Option<Vec<(NetworkId, IpAddr)>> {
-    let (awaited, mut all) = (awaited_vips(state), Vec::new());
+    let mut all = Vec::new();
     for id in networks.iter().map(|n| n.network) {
         let mut own = task.addresses.clone();
         own.retain(|(network, _)| *network == id);
         if own.is_empty() {
-            own = addresses(state, &[id], task, &awaited).ok()?;
+            own = addresses(state, &[id], task).ok()?;
         }
         all.extend(own);
     }
     Some(all)
-}
-
-/// The virtual addresses to which removed services may return, by network.
-type AwaitedVips = BTreeMap<NetworkId, BTreeSet<IpAddr>>;
-
-fn awaited_vips(state: &State) -> AwaitedVips {
-    let mut all = AwaitedVips::new();
-    let revisions = state.stacks().flat_map(|stack| &stack.history);
-    for object in revisions.flat_map(|revision| &revision.before) {
-        let Object::Service(old) = object else { continue };
-        for (network, address) in &old.endpoint.vips {
-            if state.service(old.id).is_none() {
-                all.entry(*network).or_default().insert(*address);
-            }
-        }
-    }
-    all
-}
-
-/// As [`free_address`], but awaited addresses are the last of their range: a proxy may still send requests there.
-fn new_address(
-    state: &State,
-    network: &Network,
-    family: Family,
-    search: Search,
-    promised: &[IpAddr],
-    awaited: &AwaitedVips,
-) -> Option<IpAddr> {
-    let other = awaited.get(&network.id).and_then(|own| {
-        let spared = Vec::from_iter(own.iter().chain(promised).copied());
-        free_address(state, network, family, search, &spared)
-    });
-    other
-        .filter(|address| is_in_range(network, *address))
-        .or_else(|| free_address(state, network, family, search, promised))
 }
 
 /// The end of an error text about a network without free addresses.
@@ -253,7 +211,6 @@ fn vip(
             family,
             Search::Inner(seed),
             &state.fixed_addresses,
-            &awaited_vips(state),
         ) {
             Some(address) => Ok(Some(address)),
             None => Err(VipError::Full {

@@ -14,6 +14,7 @@ pub(crate) mod moved_routes;
 mod node_loads;
 mod occasion;
 mod released_addresses;
+mod remembered_vips;
 mod scratch;
 pub(crate) mod stack_history;
 mod stack_names;
@@ -22,6 +23,7 @@ mod tasks_by_node;
 mod users;
 pub mod volumes;
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -90,6 +92,9 @@ pub struct State {
     unplaced: OrdSet<TaskId>,
     with_affinity: OrdSet<ServiceId>,
     with_login_moves: OrdSet<ServiceId>,
+    with_routes: OrdSet<ServiceId>,
+    by_port: OrdSet<(u16, ServiceId)>,
+    remembered_vips: OrdSet<remembered_vips::RememberedVip>,
     /// The volumes that nodes report.
     files: OrdSet<(VolumeId, NodeId)>,
     /// The volumes that reserve space or that their homes must adopt, by their homes.
@@ -482,6 +487,19 @@ impl State {
             .filter_map(|id| self.services.get(id))
     }
 
+    /// Whether any service has a route.
+    pub(crate) fn has_routes(&self) -> bool {
+        !self.with_routes.is_empty()
+    }
+
+    /// Services that ask for a published port with this number, or that got one.
+    pub(crate) fn services_at_port(&self, port: u16) -> impl Iterator<Item = &Arc<Service>> {
+        let all = (port, ServiceId(0))..=(port, ServiceId(u128::MAX));
+        self.by_port
+            .range(all)
+            .filter_map(|(_, id)| self.services.get(id))
+    }
+
     /// Services that have affinities.
     pub(crate) fn with_affinity(&self) -> impl Iterator<Item = &Arc<Service>> {
         self.with_affinity.iter().filter_map(|id| self.services.get(id))
@@ -635,6 +653,7 @@ impl State {
                 {
                     self.replication.translate(o.id, Some(&o));
                 }
+                self.index_ports(o.id, Some(&o));
                 self.services.insert(o.id, o);
             }
             Object::Task(o) => {
@@ -644,7 +663,10 @@ impl State {
             Object::Network(o) => drop(self.networks.insert(o.id, o)),
             Object::Secret(o) => drop(self.secrets.insert(o.id, o)),
             Object::Config(o) => drop(self.configs.insert(o.id, o)),
-            Object::Stack(o) => drop(self.stacks.insert(o.id, o)),
+            Object::Stack(o) => {
+                self.index_vips(o.id, Some(&o));
+                self.stacks.insert(o.id, o);
+            }
             Object::Certificate(o) => self.put_certificate(&o),
             Object::Issuers(o) => self.issuers = Some(o),
             Object::Access(o) => self.access.put(o),
@@ -671,6 +693,20 @@ impl State {
         if let Some(key) = old.and_then(|old| home_entry(&old)) {
             self.by_home.remove(&key);
         }
+    }
+
+    /// Updates the indexes of ports and routes. Call this before the service is replaced or removed.
+    fn index_ports(&mut self, id: ServiceId, new: Option<&Service>) {
+        let both = [self.services.get(&id).map(|old| &**old), new];
+        let [was, is] = both.map(|service| {
+            let ports = service
+                .into_iter()
+                .flat_map(|s| s.spec.endpoint.ports.iter().chain(&s.endpoint.ports));
+            BTreeSet::from_iter(ports.map(|port| (port.published, id)))
+        });
+        replace_keys(&was, &is, &mut self.by_port);
+        let [was, is] = both.map(|service| service.is_some_and(|s| s.spec.has_routes()).then_some(id));
+        replace_key(was, is, &mut self.with_routes);
     }
 
     /// Updates the index of reported volumes. Call this before the node is replaced or removed.
@@ -760,6 +796,7 @@ impl State {
             }
             Key::Service(id) => {
                 self.replication.translate(id, None);
+                self.index_ports(id, None);
                 self.services.remove(&id);
                 self.tasks_changed.remove(&id);
             }
@@ -770,7 +807,10 @@ impl State {
             Key::Network(id) => drop(self.networks.remove(&id)),
             Key::Secret(id) => drop(self.secrets.remove(&id)),
             Key::Config(id) => drop(self.configs.remove(&id)),
-            Key::Stack(id) => drop(self.stacks.remove(&id)),
+            Key::Stack(id) => {
+                self.index_vips(id, None);
+                self.stacks.remove(&id);
+            }
             Key::Certificate(id) => self.delete_certificate(id),
             Key::Issuers(_) => self.issuers = None,
             Key::Access(id) => self.access.delete(id),
@@ -827,7 +867,7 @@ impl State {
                 .iter()
                 .for_each(|a| hold(*a, format!("task {}", task.container_name())));
         }
-        let vnis: std::collections::BTreeSet<u32> = self.networks.values().map(|n| n.vni).collect();
+        let vnis: BTreeSet<u32> = self.networks.values().map(|n| n.vni).collect();
         if vnis.len() != self.networks.len() {
             problems.push("two networks have the same VXLAN network identifier".into());
         }
@@ -839,6 +879,9 @@ impl State {
             || rebuilt.unplaced != self.unplaced
             || rebuilt.with_affinity != self.with_affinity
             || rebuilt.with_login_moves != self.with_login_moves
+            || rebuilt.with_routes != self.with_routes
+            || rebuilt.by_port != self.by_port
+            || rebuilt.remembered_vips != self.remembered_vips
             || rebuilt.files != self.files
             || rebuilt.replication != self.replication
             || rebuilt.dependencies != self.dependencies
@@ -875,6 +918,16 @@ fn replace_key<K: Ord + Clone>(was: Option<K>, is: Option<K>, index: &mut OrdSet
     }
     if let Some(is) = is {
         index.insert(is);
+    }
+}
+
+/// Replaces those keys of an object in an index that changed.
+fn replace_keys<K: Ord + Clone>(was: &BTreeSet<K>, is: &BTreeSet<K>, index: &mut OrdSet<K>) {
+    for key in was.difference(is) {
+        index.remove(key);
+    }
+    for key in is.difference(was) {
+        index.insert(key.clone());
     }
 }
 

@@ -78,6 +78,11 @@ impl TaskSpec {
 }
 
 impl StackSpec {
+    /// Whether this is a Compose project without manifests or charts.
+    pub fn is_plain_project(&self) -> bool {
+        self.reading == super::Reading::Compose && self.release.is_none()
+    }
+
     /// Gives Compose services without a restart policy their stored one, or on-failure, and returns a warning. This is for a cluster below
     /// [`crate::Level::UNWRITTEN_RESTART`]: an older agent stops unhealthy containers, which then need a restart.
     pub fn keep_restarts<'a>(

@@ -94,12 +94,18 @@ fn check_taken_ports(
     rights: &Rights,
     changes: &[Change],
 ) -> Result<(), Refusal> {
-    let conflicts = routes::new_port_conflicts(before, after, &|service| service.is_stopped);
-    let mut taken = Vec::from_iter(
-        conflicts
-            .into_keys()
-            .filter_map(|(key, port)| Some((after.object(key)?, port))),
-    );
+    let mut taken = Vec::new();
+    // Only the first route of the cluster, or a setting, gives the proxies further ports.
+    let is_setting = |change: &Change| matches!(change.key, Key::Cluster | Key::Node(_));
+    if (after.has_routes() && !before.has_routes()) || changes.iter().any(is_setting) {
+        let conflicts =
+            routes::new_port_conflicts(before, after, &|service| !service.holds_ports(after.level()));
+        taken.extend(
+            conflicts
+                .into_keys()
+                .filter_map(|(key, port)| Some((after.object(key)?, port))),
+        );
+    }
     for change in changes {
         let Some(Object::Service(service)) = &change.after else {
             continue;

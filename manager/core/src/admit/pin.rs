@@ -52,8 +52,12 @@ fn first_image(spec: &ServiceSpec) -> Option<(String, Option<&str>)> {
 
 /// Whether a transaction gives an existing service other containers.
 pub fn changes_containers(state: &State, txn: &Txn) -> bool {
-    let differs =
-        |old: &TaskSpec, new: &TaskSpec| !new.runs_like(old.placed_like(new).as_ref().unwrap_or(old));
+    let differs = |old: &TaskSpec, new: &TaskSpec| {
+        let placed = old
+            .placed_like(new)
+            .filter(|_| state.level() >= Level::DOCKER_MODEL);
+        !new.runs_like(placed.as_ref().unwrap_or(old))
+    };
     txn.actions.iter().any(|action| {
         matches!(action, Action::Put(Object::Service(new))
             if state.service(new.id).is_some_and(|old| differs(&old.spec.task, &new.spec.task)))

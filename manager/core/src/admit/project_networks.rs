@@ -17,7 +17,7 @@ const RANGES_MAX: usize = 64;
 
 /// Whether a request deploys a Compose project, in a cluster that has these rules.
 pub(super) fn apply_to(state: &State, stack: &StackSpec) -> bool {
-    state.level() >= Level::PROJECT_NETWORKS && stack.reading == Reading::Compose && stack.release.is_none()
+    state.level() >= Level::PROJECT_NETWORKS && stack.is_plain_project()
 }
 
 fn owner_of(network: &Network) -> Option<&str> {

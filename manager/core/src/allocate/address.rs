@@ -96,13 +96,44 @@ pub(super) fn free_address(
     search: Search,
     promised: &[IpAddr],
 ) -> Option<IpAddr> {
+    free_except(state, network, family, search, &|address| {
+        promised.contains(&address)
+    })
+}
+
+/// As [`free_address`], but those of removed services are the last of their range: a proxy may still send requests there.
+pub(super) fn new_address(
+    state: &State,
+    network: &Network,
+    family: Family,
+    search: Search,
+    promised: &[IpAddr],
+) -> Option<IpAddr> {
+    let is_spared =
+        |address: IpAddr| promised.contains(&address) || state.address_is_awaited(network.id, address);
+    if state.remembers_vips(network.id)
+        && let Some(other) = free_except(state, network, family, search, &is_spared)
+        && is_in_range(network, other)
+    {
+        return Some(other);
+    }
+    free_address(state, network, family, search, promised)
+}
+
+fn free_except(
+    state: &State,
+    network: &Network,
+    family: Family,
+    search: Search,
+    is_spared: &dyn Fn(IpAddr) -> bool,
+) -> Option<IpAddr> {
     let subnets = network.subnets.iter().filter(|s| Family::of_subnet(s) == family);
     let ranges = subnets.clone().map(|s| assignable_in(s, range_of(network, s)));
     let whole = subnets
         .filter(|_| !network.spec.ranges.is_empty())
         .map(check::assignable);
-    free_among(state, network, family, search, promised, ranges)
-        .or_else(|| free_among(state, network, family, search, promised, whole))
+    free_among(state, network, family, search, is_spared, ranges)
+        .or_else(|| free_among(state, network, family, search, is_spared, whole))
 }
 
 /// As [`free_address`], in `spans` that each have a first number and a count.
@@ -111,7 +142,7 @@ fn free_among(
     network: &Network,
     family: Family,
     search: Search,
-    promised: &[IpAddr],
+    is_spared: &dyn Fn(IpAddr) -> bool,
     spans: impl Iterator<Item = (u128, u128)>,
 ) -> Option<IpAddr> {
     let (rest, mut resting) = (reuse_after(state), None);
@@ -121,7 +152,7 @@ fn free_among(
             let Some(address) = address(family, first + search.place(step, count)) else {
                 continue;
             };
-            if state.address_in_use(network.id, address) || promised.contains(&address) {
+            if state.address_in_use(network.id, address) || is_spared(address) {
                 continue;
             }
             if !state.address_was_released_within(network.id, address, rest) {

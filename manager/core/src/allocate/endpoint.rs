@@ -145,7 +145,7 @@ pub(crate) fn port_rivals<'a>(
         let clashes = |p: &PortSpec| check::ports_clash((&other.spec, p), (spec, port), state.level());
         port.published != 0 && other.spec.name != spec.name && other.endpoint.ports.iter().any(clashes)
     };
-    state.services().filter(is_rival).collect()
+    state.services_at_port(port.published).filter(is_rival).collect()
 }
 
 /// Checks that a service which starts can have its ports again. Programs count only where it ran, so that no other host keeps it stopped.

@@ -42,9 +42,7 @@ pub struct Routing {
 impl Routing {
     /// Computes it from a newer state. Unchanged parts stay the same objects in memory.
     pub(super) fn renewed(&self, state: &State) -> Self {
-        let is_needed = state.services().any(|s| s.spec.has_routes())
-            || state.has_api_challenge()
-            || state.has_health_path();
+        let is_needed = state.has_routes() || state.has_api_challenge() || state.has_health_path();
         let Some(cluster) = state.cluster().filter(|_| is_needed) else {
             return Self::default();
         };

@@ -78,7 +78,7 @@ pub fn obstacle(state: &State) -> Option<&'static str> {
         )
     } else if suitable_nodes(state).next().is_none() {
         Some("each node is drained or fails the ingress constraints: see `rswarm node ls`")
-    } else if !state.has_health_path() && !state.services().any(|service| service.spec.has_routes()) {
+    } else if !state.has_health_path() && !state.has_routes() {
         Some("no proxy runs: give a service a route, or run `rswarm swarm update --health-path /healthz`")
     } else {
         None

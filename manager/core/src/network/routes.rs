@@ -242,7 +242,7 @@ pub(crate) fn new_port_conflicts(
 /// The services and nodes that take a port from a proxy, each with that port.
 fn port_conflicts(state: &State, counts: &dyn Fn(&Service) -> bool) -> BTreeMap<(Key, u16), RouteError> {
     let mut conflicts = BTreeMap::new();
-    if !state.has_health_path() && !state.services().any(|s| s.spec.has_routes()) {
+    if !state.has_health_path() && !state.has_routes() {
         return conflicts;
     }
     let mut listeners: BTreeMap<SocketAddr, Vec<&Node>> = BTreeMap::new();
@@ -261,7 +261,7 @@ fn port_conflicts(state: &State, counts: &dyn Fn(&Service) -> bool) -> BTreeMap<
                 conflicts.insert((key, port), RouteError::InUse { port, node, program });
             }
         }
-        for service in state.services() {
+        for service in state.services_at_port(port) {
             let may_run_there =
                 |node: &&Node| constraint::all_hold(node, &service.spec.task.placement.constraints);
             let takes = |p: &PortSpec| {

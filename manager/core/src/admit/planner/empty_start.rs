@@ -80,23 +80,26 @@ pub(super) fn declined_after(case: &ProjectCase<'_>) -> BTreeMap<String, String>
     if case.state.level() < Level::DECLINED_DATA {
         return BTreeMap::new();
     }
-    let mut all = case
-        .known
-        .map(|known| known.declined_data.clone())
-        .unwrap_or_default();
-    if let Some(here) = case.request.source
-        && case.request.deploy.is_some_and(|stack| stack.starts_empty)
-    {
-        all.extend(here.declined_data.clone());
+    let starts_empty = case.request.deploy.is_some_and(|stack| stack.starts_empty);
+    let new = case
+        .request
+        .source
+        .filter(|_| starts_empty)
+        .map(|here| &here.declined_data);
+    let old = case.known.map(|known| &known.declined_data);
+    let mut all = BTreeMap::new();
+    for (volume, mark) in new.into_iter().chain(old).flatten() {
+        if all.len() < DECLINED_MAX {
+            all.entry(volume.clone()).or_insert_with(|| mark.clone());
+        }
     }
-    all.into_iter().take(DECLINED_MAX).collect()
+    all
 }
 
 /// Names the data that an admitted deploy of a project no longer mounts.
 pub(super) fn left_behind(case: &ProjectCase<'_>) -> BTreeSet<String> {
     let (state, deploy) = (case.state, case.request.deploy);
-    let Some(stack) = deploy.filter(|stack| stack.reading == Reading::Compose && stack.release.is_none())
-    else {
+    let Some(stack) = deploy.filter(|stack| stack.is_plain_project()) else {
         return BTreeSet::new();
     };
     let (mut data, mut mounted) = (Vec::new(), Vec::new());

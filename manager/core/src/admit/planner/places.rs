@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use model::object::VolumeContent;
+use model::object::{ObjectKind, Service, VolumeContent};
 use model::spec::{
     Mount, MountKind, ProjectFacts, Reading, ServiceMode, ServiceSpec, StackOrigin, StackSource, StackSpec,
 };
@@ -10,8 +10,8 @@ use model::{ServiceId, template};
 
 use crate::admit::anonymous_volumes::without_renewal;
 use crate::schedule::filter;
-use crate::state::State;
 use crate::state::volumes::{host_name, successor};
+use crate::state::{Kind, State};
 
 /// A volume of the first slot, or a path of a node.
 pub(super) struct DataPlace<'a> {
@@ -98,7 +98,7 @@ fn last_node(state: &State, stack: &StackSpec, spec: &ServiceSpec) -> Option<Str
     {
         return None;
     }
-    let service = state.services().find(|own| own.spec.name == spec.name)?;
+    let service = Service::of(state.object(state.named(Kind::Service, &spec.name)?)?)?;
     let runs = state
         .tasks_of_service(service.id)
         .filter_map(|task| task.running_at.zip(task.node));

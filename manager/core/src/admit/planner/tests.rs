@@ -479,6 +479,21 @@ fn only_start_empty_declines_data_in_docker_and_later_deploys_keep_that() {
 }
 
 #[test]
+fn the_newest_answer_stays_in_a_full_list_of_declined_data() {
+    let (world, mut sim) = (with_backup(1), Sim::new(2));
+    sim.write_at(model::Level::DECLINED_DATA);
+    for numbers in [100..300, 900..901] {
+        let mut stack = world.request(&world, |_| true);
+        stack.starts_empty = true;
+        Arc::make_mut(stack.source.as_mut().unwrap()).declined_data =
+            numbers.map(|n| (format!("h/{n}"), "1".into())).collect();
+        deploy(&mut sim, stack);
+    }
+    let declined = &sim.state.stack("shop").unwrap().source().unwrap().declined_data;
+    assert_eq!((declined.len(), declined.contains_key("h/900")), (200, true));
+}
+
+#[test]
 fn a_refusal_sends_nobody_to_a_node_that_is_gone() {
     for (node, way_on) in [(1, "Run the command in the folder"), (9, "is a new node")] {
         let (first, mut sim) = (with_backup(node), Sim::new(2));

@@ -60,6 +60,21 @@ fn a_used_network_outlives_its_project_which_returns_to_its_address() {
 }
 
 #[test]
+fn an_address_is_awaited_until_its_project_is_purged() {
+    let mut sim = Sim::new(1);
+    sim.deploys(project("shop"), false);
+    let (network, address) = sim.state.services().next().unwrap().endpoint.vips[0];
+    sim.deploys(closed("shop"), false);
+    assert!(!sim.state.address_is_awaited(network, address));
+    down(&mut sim, "shop");
+    assert!(sim.state.address_is_awaited(network, address));
+    sim.state.check().unwrap();
+    let decision = admit::purge_stacks(&sim.state, &["shop".to_owned()]);
+    sim.finishes(decision);
+    assert!(!sim.state.remembers_vips(network));
+}
+
+#[test]
 fn others_take_the_address_of_a_removed_service_last() {
     let mut sim = Sim::new(1);
     let mut front = project("front");
