@@ -247,7 +247,7 @@ classify! {
     types::Service {
         id, meta, spec, spec_version, previous_spec, update, ports, vips, name_vips, status, previous_version, made, history, scaled,
         repeated_version, owner, job, tally, is_asleep, is_stopped, started_at_ms, oldest_revision, route_handovers, earlier_authorities, login_moves,
-        manual_guards, restart_version, stop_timeout, is_health_rule_known, unbudgeted_version, has_added_replicas, shared_ports, named_copies: nothing
+        restart_version, stop_timeout, is_health_rule_known, unbudgeted_version, has_added_replicas, shared_ports, named_copies: nothing
     }
     types::ManualGuard { route, is_login }
     types::StopTimeout { grace_ns, spec_version }
@@ -284,7 +284,7 @@ classify! {
     types::Secret { id, meta, spec, owner, is_earlier }
     types::Config { id, meta, spec, owner, is_earlier }
     types::DeployRecord { revision, index, kind, result, stage, started_at_ms, ended_at_ms, cause, author: nothing, awaited, blamed, back_to, leaves_faults, is_atomic, may_go_back, time_limit_ns, way_back }
-    types::Stack { id, meta, name, oldest, results, history: nothing, pruned, steps: nothing, passed_hooks, home, manual_files }
+    types::Stack { id, meta, name, oldest, results, history: nothing, pruned, steps: nothing, passed_hooks, home, manual_files, manual_guards }
     types::Certificate {
         id, meta, name, issued: nothing, order: nothing, dns_value: nothing, method, failure: nothing, is_renewal_requested,
         unused_since_ms, spares: nothing

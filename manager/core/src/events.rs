@@ -294,7 +294,6 @@ mod tests {
             stop_timeout: None,
             is_health_rule_known: false,
             started_at: None,
-            manual_guards: Vec::new(),
             route_handovers: Vec::new(),
             earlier_authorities: Vec::new(),
             login_moves: Vec::new(),

@@ -149,16 +149,18 @@ pub(crate) fn retire(scratch: &mut Scratch, key: Key) {
 /// the next revision or removed stack becomes too old.
 pub(crate) fn forget_unneeded(scratch: &mut Scratch, now: Timestamp) -> Option<Timestamp> {
     let mut removed: Vec<_> = (scratch.stacks())
-        .filter_map(|s| Some((s.removed_at()?, s.id)))
+        .filter_map(|s| Some((s.removed_at()?, s.id, s.manual_guards.is_empty())))
         .collect();
     removed.sort_unstable();
-    for (newer, (at, id)) in removed.into_iter().rev().enumerate() {
-        if newer >= REMOVED_STACKS_MAX || at + REMOVED_STACK_AGE <= now {
+    for (newer, (at, id, may_expire)) in removed.into_iter().rev().enumerate() {
+        if newer >= REMOVED_STACKS_MAX || (may_expire && at + REMOVED_STACK_AGE <= now) {
             scratch.delete(Key::Stack(id));
         }
     }
     for known in scratch.stacks().cloned().collect::<Vec<_>>() {
-        let is_old = |r: &&Arc<StackRevision>| r.origin.at + STACK_HISTORY_AGE <= now;
+        // Such a record stays only for its guards.
+        let is_expired = known.removed_at().is_some_and(|at| at + REMOVED_STACK_AGE <= now);
+        let is_old = |r: &&Arc<StackRevision>| is_expired || r.origin.at + STACK_HISTORY_AGE <= now;
         let oldest = known.history.iter().rfind(is_old).map_or(0, |r| r.number);
         let (unused, pruned): (Vec<Key>, Vec<Key>) =
             (known.pruned.iter()).partition(|key| user_of_object(scratch, **key).is_none());
@@ -180,7 +182,13 @@ pub(crate) fn forget_unneeded(scratch: &mut Scratch, now: Timestamp) -> Option<T
     }
     let ends = scratch.stacks().flat_map(|stack| {
         let replaced = stack.history.get(1).map(|r| r.origin.at + STACK_HISTORY_AGE);
-        [replaced, stack.removed_at().map(|at| at + REMOVED_STACK_AGE)]
+        [
+            replaced,
+            stack
+                .removed_at()
+                .map(|at| at + REMOVED_STACK_AGE)
+                .filter(|end| *end > now),
+        ]
     });
     ends.flatten().min()
 }

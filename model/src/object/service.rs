@@ -12,15 +12,6 @@ use crate::spec::{PortSpec, PublishMode, ServiceMode, ServiceSpec};
 use crate::task_state::{DesiredState, TaskState};
 use crate::{NetworkId, ServiceId, Timestamp};
 
-/// A login or `allow` that a command has added to a route.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct ManualGuard {
-    /// Name of the route.
-    pub route: String,
-    /// Whether it is the login of the route, and not its `allow`.
-    pub is_login: bool,
-}
-
 /// A service: its spec, the earlier specs, and the progress of its rollouts and jobs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Service {
@@ -75,8 +66,6 @@ pub struct Service {
     pub stop_timeout: Option<StopTimeout>,
     /// Whether no deploy needs to announce that unhealthy containers keep running. Releases before level 7 replaced them.
     pub is_health_rule_known: bool,
-    /// The guards that commands have added and no files have had since, sorted. A route may have ended or lost its guard meanwhile.
-    pub manual_guards: Vec<ManualGuard>,
     /// The routes that the service is taking from other services, each at most once.
     pub route_handovers: Vec<RouteHandover>,
     /// The replaced authorities that its routes without a version of their `ca` still trust, the oldest first.
@@ -177,7 +166,6 @@ impl Service {
             shared_ports: Vec::new(),
             stop_timeout: None,
             is_health_rule_known: false,
-            manual_guards: Vec::new(),
             route_handovers: Vec::new(),
             earlier_authorities: Vec::new(),
             login_moves: Vec::new(),

@@ -40,12 +40,23 @@ pub struct Stack {
     pub results: Vec<DeployRecord>,
     /// Secrets and configs that were created one by one, and that no deploy has declared since. No prune removes them.
     pub manual_files: Vec<Key>,
+    /// The guards that commands have added and nobody has removed by name, sorted. Their routes may have ended.
+    pub manual_guards: Vec<ManualGuard>,
     /// What the leader has yet to do for the last revision.
     pub steps: Option<Arc<super::DeploySteps>>,
     /// The hooks that have completed for the present workloads. No service waits for a later run of them.
     pub passed_hooks: Vec<String>,
     /// The node on which an administrator first ran `up`. The services of a Compose project begin there.
     pub home: Option<crate::NodeId>,
+}
+
+/// A login or `allow` that a command has added to a route.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ManualGuard {
+    /// Name of the route.
+    pub route: String,
+    /// Whether it is the login of the route, and not its `allow`.
+    pub is_login: bool,
 }
 
 /// One change of a stack. It stores what the change replaced, so the managers find an earlier stack by undoing the

@@ -91,8 +91,6 @@ pub struct StackSpec {
     pub takes_routes: bool,
     /// The routes that may lose a login or `allow` that a command has added.
     pub opens_routes: Vec<String>,
-    /// The services whose specs build on the deployed ones, and so include the changes of commands.
-    pub merged_services: Vec<String>,
     /// The grace period of the tasks that this deploy replaces; absent: that of their specs.
     pub stop_grace: Option<std::time::Duration>,
     /// Whether the client has given its own restart policy to services whose files name none. The leader sets it.

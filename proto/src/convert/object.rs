@@ -27,16 +27,16 @@ checked_messages! {
     n: m::Node, w::Node { id, meta, spec, description, status, identity }
     write { manager: None };
 
-    c: m::NamedCopies, w::NamedCopies { origin, task };
+    c: m::NamedCopies, w::NamedCopies { origin, task, earlier };
     c: m::CopyOrigin, w::CopyOrigin { node, folder, owner, paths };
     c: m::CopiedPath, w::CopiedPath { companion, source, target, is_folder, keeps_access };
-    c: m::CopyRenewal, w::CopyRenewal { origin, revisions; held_since: held_since_ms, stored_at: stored_at_ms };
+    c: m::CopyRenewal, w::CopyRenewal { origin, revisions, taken_back; stored_at: stored_at_ms };
 
     g: m::ManualGuard, w::ManualGuard { route, is_login };
     s: m::Service, w::Service {
         id, meta, owner, spec, spec_version, previous_spec, previous_version, repeated_version, history, update, scaled, job,
         is_asleep, is_stopped, restart_version, stop_timeout, is_health_rule_known, unbudgeted_version, has_added_replicas, shared_ports,
-        oldest_revision, named_copies, manual_guards, route_handovers, earlier_authorities, login_moves;
+        oldest_revision, named_copies, route_handovers, earlier_authorities, login_moves;
         origin: made, started_at: started_at_ms
     }
     write {

@@ -21,6 +21,7 @@ use super::stack::StackUpdate;
 use super::stack_rollback::{has_content_of, restore_service};
 use super::{Admitted, Refusal, RefusalKind, claim_sizes, generated_secrets, level, planner, releases};
 use crate::deploys::of_service;
+use crate::network::routes::{guards, service_named};
 use crate::stacks::{self, StackObjects, way_back};
 use crate::state::{Kind, Scratch, State};
 use crate::txn::Action;
@@ -262,6 +263,14 @@ pub fn take_back(
         ..StackSpec::default()
     };
     restore(state, &mut change, &objects, &parting, &mut spec);
+    let kept_guards = Vec::from_iter(spec.services.iter_mut().filter_map(|own| {
+        let present = service_named(state, &own.name)?;
+        guards::keep_in_rollback(state, present, own)
+    }));
+    let guard_note = kept_guards
+        .first()
+        .map(|note| format!("; {note}"))
+        .unwrap_or_default();
     leave_others(state, &parting.returning, &mut spec);
     claim_sizes::keep_in_rollback(state, &mut spec);
     if parting.keeps_files {
@@ -274,7 +283,10 @@ pub fn take_back(
     let awaited = record.awaited.iter().copied().map(Key::Service);
     change.scratch.occasion.sent = changed.chain(awaited).collect();
     change.scratch.occasion.kind = RevisionKind::WayBack;
-    let (blamed, cause) = (record.blamed, format!("{}{}", record.cause, parting.notes));
+    let (blamed, cause) = (
+        record.blamed,
+        format!("{}{}{guard_note}", record.cause, parting.notes),
+    );
     record.close(DeployResult::RolledBack, cause);
     (record.blamed, record.back_to) = (blamed, Some(number));
     store(&mut change.scratch, name, record);

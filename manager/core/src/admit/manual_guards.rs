@@ -1,125 +1,96 @@
-//! Records each login and `allow` that a command adds to a route, and keeps deploys and rollbacks of stacks from dropping it.
+//! Records each login and `allow` that a command adds to a route, until somebody removes it by name. Deploys and rollbacks of
+//! stacks must not drop it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
+use std::sync::Arc;
 
-use model::object::{ManualGuard, RevisionKind, Service};
-use model::spec::{Route, ServiceSpec, StackSpec};
+use model::object::{ManualGuard, Object, RevisionKind, Service};
+use model::spec::Route;
 use model::{Level, ServiceId};
 
 use super::Refusal;
+use crate::network::routes::guards;
 use crate::network::routes::reach::RevisionRoutes;
 use crate::state::{Scratch, State, stack_of_service};
 
-fn has_guard(route: &Route, is_login: bool) -> bool {
-    if is_login {
-        route.auth.is_some()
-    } else {
-        !route.allow.is_empty()
-    }
-}
+/// Number of recorded guards above which a stack forgets those of ended routes.
+const RECORDED_MAX: usize = 4096;
 
-fn guards_of(spec: &ServiceSpec) -> BTreeSet<ManualGuard> {
-    let mut all = BTreeSet::new();
-    for is_login in [true, false] {
-        let guarded = spec.routes.iter().filter(|route| has_guard(route, is_login));
-        all.extend(
-            guarded
-                .map(Route::name)
-                .map(|route| ManualGuard { route, is_login }),
-        );
-    }
-    all
-}
-
-/// Records the guards that a command has added to a service, and forgets those that it has left out.
+/// Records the guards that a command has added to a service, and forgets those that it has removed.
 pub(super) fn record(before: &State, scratch: &mut Scratch, id: ServiceId) {
-    let Some(new) = scratch.service(id) else { return };
-    let old = before.service(id);
-    if before.level() < Level::MANUAL_GUARDS || old.is_some_and(|old| old.spec.routes == new.spec.routes) {
+    let Some(new) = scratch.service(id).cloned() else {
         return;
+    };
+    let Some(stack) = stack_of_service(&new).filter(|_| new.spec.one_off_of().is_none()) else {
+        return;
+    };
+    let old = before
+        .service(id)
+        .filter(|old| stack_of_service(old) == Some(stack));
+    let was = old.map(|old| guards::of_spec(&old.spec)).unwrap_or_default();
+    let is = guards::of_spec(&new.spec);
+    let mut all = &guards::of_stack(before, stack) - &(&was - &is);
+    all.extend(&is - &was);
+    store(scratch, stack, all);
+}
+
+fn store(scratch: &mut Scratch, stack: &str, mut all: BTreeSet<ManualGuard>) {
+    if all.len() > RECORDED_MAX {
+        all = &all & &in_force(scratch, stack);
     }
-    let known = old.map(|old| guards_of(&old.spec)).unwrap_or_default();
-    let mut manual = Vec::from_iter(guards_of(&new.spec));
-    manual.retain(|guard| !known.contains(guard) || new.manual_guards.contains(guard));
-    if manual != new.manual_guards {
-        scratch.edit_service(id, |s| s.manual_guards = manual);
+    if scratch.level() >= Level::MANUAL_GUARDS && all != guards::of_stack(scratch, stack) {
+        let mut record = scratch.stack_or_new(stack);
+        record.manual_guards = Vec::from_iter(all);
+        scratch.put(Object::Stack(Arc::new(record)));
     }
 }
 
-/// What a deploy or rollback says about guards.
-pub(super) struct GuardRequest {
-    stack: String,
-    /// The guards in the files. They belong to the files from now on.
-    written: BTreeSet<ManualGuard>,
-    /// The routes of `--open-route`.
-    opened: Vec<String>,
+/// The guards that the services of a stack have.
+fn in_force(state: &State, stack: &str) -> BTreeSet<ManualGuard> {
+    let own = state.services().filter(|s| stack_of_service(s) == Some(stack));
+    own.flat_map(|s| guards::of_spec(&s.spec)).collect()
 }
 
-impl GuardRequest {
-    pub(super) fn of(stack: &StackSpec, kind: RevisionKind) -> Self {
-        // The specs of a rollback, and of an edit in the console, include the changes of commands.
-        let is_from_files =
-            kind == RevisionKind::Deploy && stack.source.as_ref().is_none_or(|source| !source.is_edited);
-        let specs = stack
-            .services
-            .iter()
-            .filter(|spec| is_from_files && !stack.merged_services.contains(&spec.name));
-        Self {
-            stack: stack.namespace.clone(),
-            written: specs.flat_map(guards_of).collect(),
-            opened: stack.opens_routes.clone(),
+/// Checks the result of a deploy or rollback, and forgets the guards that the `opened` routes have lost.
+pub(super) fn settle(
+    before: &State,
+    scratch: &mut Scratch,
+    stack: &str,
+    opened: &[String],
+) -> Result<(), Refusal> {
+    let touched = Vec::from_iter(scratch.touched_services());
+    let mut all = guards::of_stack(before, stack);
+    // A record follows its route from another stack.
+    let earlier = touched.iter().filter_map(|id| before.service(*id));
+    for old in earlier.filter(|old| stack_of_service(old) != Some(stack)) {
+        let left = scratch
+            .service(old.id)
+            .map(|new| guards::of_spec(&new.spec))
+            .unwrap_or_default();
+        let taken = &(&guards::of_spec(&old.spec) - &left) & &guards::recorded(before, old);
+        if let Some(other) = stack_of_service(old) {
+            let rest = &guards::of_stack(scratch, other) - &taken;
+            store(scratch, other, rest);
+        }
+        all.extend(taken);
+    }
+    // Nobody could give a flag to the way back of `--atomic`, which keeps the guards instead.
+    if all.is_empty() || scratch.occasion.kind == RevisionKind::WayBack {
+        return Ok(());
+    }
+    let present = in_force(scratch, stack);
+    all.retain(|guard| present.contains(guard) || !opened.contains(&guard.route));
+    let missing = &all - &present;
+    for new in touched.iter().filter_map(|id| scratch.service(*id)) {
+        if let Some((guard, open)) = open_route(before, new, &missing) {
+            let (key, route) = (guards::key_of(guard), &guard.route);
+            return Err(Refusal::invalid(format!(
+                "stack {stack} was not changed: a command has given `{key}` to the route {route}, and this version serves {open} without it. Write it in the files, and deploy its service too; an Ingress takes it in the annotation rswarm.ingress.kubernetes.io/route. To drop it, add `--open-route '{route}'`. For git or the console, first replace the route with --route-rm and --route-add of `rswarm service update`"
+            )));
         }
     }
-
-    /// Checks the result of the request, also in the services from which it takes routes, and updates their records.
-    /// `restored` has the records of the versions to which services return, by the names of these services.
-    pub(super) fn settle(
-        &self,
-        before: &State,
-        scratch: &mut Scratch,
-        restored: &BTreeMap<String, Vec<ManualGuard>>,
-    ) -> Result<(), Refusal> {
-        let own = before
-            .services()
-            .filter(|s| stack_of_service(s) == Some(self.stack.as_str()));
-        let ids = BTreeSet::from_iter(own.map(|s| s.id).chain(scratch.touched_services()));
-        let services = Vec::from_iter(ids.iter().filter_map(|id| scratch.service(*id).cloned()));
-        let present = BTreeSet::from_iter(services.iter().flat_map(|s| guards_of(&s.spec)));
-        let added = Vec::from_iter(services.iter().flat_map(|s| added_routes(before, s)));
-        // Nobody could give a flag to the way back of `--atomic`.
-        let may_refuse = scratch.occasion.kind != RevisionKind::WayBack;
-        for old in ids.iter().filter_map(|id| before.service(*id)) {
-            for guard in &old.manual_guards {
-                if may_refuse
-                    && !present.contains(guard)
-                    && !self.opened.contains(&guard.route)
-                    && let Some(open) = open_route(old, guard, scratch, &added)
-                {
-                    return Err(self.refusal(guard, &open));
-                }
-            }
-        }
-        for service in services {
-            let earlier = restored.get(&service.spec.name).into_iter().flatten();
-            let all = BTreeSet::from_iter(service.manual_guards.iter().chain(earlier).cloned());
-            let manual = Vec::from_iter(all.into_iter().filter(|guard| {
-                !self.written.contains(guard)
-                    && (present.contains(guard) || !self.opened.contains(&guard.route))
-            }));
-            if manual != service.manual_guards {
-                scratch.edit_service(service.id, |s| s.manual_guards = manual);
-            }
-        }
-        Ok(())
-    }
-
-    fn refusal(&self, guard: &ManualGuard, open: &str) -> Refusal {
-        let (stack, route) = (&self.stack, &guard.route);
-        let key = if guard.is_login { "auth" } else { "allow" };
-        Refusal::invalid(format!(
-            "stack {stack} was not changed: a command has given `{key}` to the route {route}, and this version serves {open} without it. Write it in the files, and deploy them; an Ingress takes it in the annotation rswarm.ingress.kubernetes.io/route. To drop it, add `--open-route '{route}'`. For git or the console, first replace the route with --route-rm and --route-add of `rswarm service update`"
-        ))
-    }
+    store(scratch, stack, all);
+    Ok(())
 }
 
 /// The routes that lead to the tasks of a service, and did not before.
@@ -133,20 +104,25 @@ fn added_routes(before: &State, service: &Service) -> Vec<Route> {
     routes
 }
 
-/// The name of a route that lacks a lost guard, and may lead to what it has protected: the route of the same service that gets its
-/// requests, or any added one, since hosts, paths and services can all be renamed.
-fn open_route(old: &Service, guard: &ManualGuard, after: &State, added: &[Route]) -> Option<String> {
-    let is_open = |route: &&Route| route.redirect_to.is_empty() && !has_guard(route, guard.is_login);
-    let is_namesake = |route: &&Route| route.redirect_to.is_empty() && route.name() == guard.route;
-    let Some(was) = old.spec.routes.iter().find(is_namesake) else {
-        // An earlier deploy has ended the route.
-        return added.iter().filter(is_namesake).find(is_open).map(Route::name);
-    };
-    // A rollback of the service has dropped the guard already.
-    if is_open(&was) {
-        return None;
-    }
-    let own = after.service(old.id).map(|new| RevisionRoutes::of(&new.spec));
-    let serving = own.as_ref().and_then(|routes| routes.serving(was));
-    serving.into_iter().chain(added).find(is_open).map(Route::name)
+/// A `missing` guard, and the name of a route of `new` that may lead to what it has protected: the route that gets its requests,
+/// or any added one, since hosts, paths and services can all be renamed.
+fn open_route<'a>(
+    before: &State,
+    new: &Service,
+    missing: &'a BTreeSet<ManualGuard>,
+) -> Option<(&'a ManualGuard, String)> {
+    let (added, routes) = (added_routes(before, new), RevisionRoutes::of(&new.spec));
+    let earlier = before
+        .service(new.id)
+        .map(|old| guards::with_routes(&old.spec))
+        .unwrap_or_default();
+    missing.iter().find_map(|guard| {
+        let was = earlier.iter().find(|(own, _)| own == guard);
+        let serving = was.and_then(|(_, was)| routes.serving(was));
+        let open = serving
+            .into_iter()
+            .chain(&added)
+            .find(|route| guards::lacks(route, guard))?;
+        Some((guard, open.name()))
+    })
 }

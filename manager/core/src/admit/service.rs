@@ -424,7 +424,7 @@ pub(super) fn change(
             || spec.logins != old.logins
         {
             warnings.push(format!(
-                "service {}: its rollout is incomplete, so the new routes, logins and allow_from belong to the present revision: a rollback or an abort takes them back",
+                "service {}: its rollout is incomplete, so the new routes, logins and allow_from belong to the present revision: a rollback or an abort can take them back",
                 spec.name
             ));
         }

@@ -5,9 +5,7 @@ use std::sync::Arc;
 
 use ipnet::IpNet;
 use model::ids::IdSource;
-use model::object::{
-    Key, ManualGuard, Network, Object, ObjectKind, RevisionKind, STACK_HISTORY_BYTES, Service,
-};
+use model::object::{Key, Network, Object, ObjectKind, RevisionKind, STACK_HISTORY_BYTES, Service};
 use model::spec::{
     DeployPhase, Family, HOST_NETWORK, NetworkSpec, PROJECT_FILE_LABEL, PortSpec, Reading,
     STACK_SOURCE_BYTES, ServiceMode, ServiceSpec, StackSource, StackSpec, Starts, check_name,
@@ -260,8 +258,6 @@ pub(super) struct StackUpdate<'a> {
     pub(super) warnings: Vec<String>,
     /// The services that get new tasks in any case, each with whether the user asked for it.
     pub(super) again: BTreeMap<String, bool>,
-    /// The manual guards of the versions to which services return, by the names of these services.
-    pub(super) restored_guards: BTreeMap<String, Vec<ManualGuard>>,
     /// The secrets and configs that no prune removes.
     spared: Vec<Key>,
 }
@@ -277,7 +273,6 @@ impl<'a> StackUpdate<'a> {
             changes: Vec::new(),
             warnings: Vec::new(),
             again: BTreeMap::new(),
-            restored_guards: BTreeMap::new(),
             spared: Vec::new(),
         }
     }
@@ -371,7 +366,6 @@ impl<'a> StackUpdate<'a> {
             .collect();
         let dropped = super::releases::dropped(self.state, &stack);
         let goes = |name: &str| prune || dropped.contains(&name.to_owned());
-        let guards = super::manual_guards::GuardRequest::of(&stack, self.scratch.occasion.kind);
         let namespace = stack.namespace;
         for spec in stack.networks {
             if is_project {
@@ -478,7 +472,7 @@ impl<'a> StackUpdate<'a> {
             )?;
             self.warnings.extend(lost);
         }
-        guards.settle(self.state, &mut self.scratch, &self.restored_guards)?;
+        super::manual_guards::settle(self.state, &mut self.scratch, &namespace, &stack.opens_routes)?;
         if let Some(facts) = &stack.facts {
             super::first_home::choose(&mut self.scratch, &facts.services);
         }

@@ -320,9 +320,6 @@ pub(super) fn restore_service(
     {
         change.remove(&present);
     }
-    change
-        .restored_guards
-        .insert(spec.name.clone(), service.manual_guards.clone());
     // In a request, this number would ask for new tasks.
     spec.task.force_update = 0;
     stack.services.push(spec);

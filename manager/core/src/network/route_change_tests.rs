@@ -592,13 +592,13 @@ fn a_broken_route_blocks_no_restart() {
 fn a_rollback_names_the_login_that_it_removes() {
     let mut sim = Sim::new(2);
     sim.create(routed("sso", "a", &[]));
-    sim.create(routed("web", "a", &[80]));
-    sim.update(|s| {
-        s.routes[0].auth = Some(RouteAuth::Forward {
-            url: "http://sso".into(),
-            headers: Vec::new(),
-        });
+    let mut web = routed("web", "a", &[80]);
+    deploy(&mut sim, vec![web.clone()]);
+    web.routes[0].auth = Some(RouteAuth::Forward {
+        url: "http://sso".into(),
+        headers: Vec::new(),
     });
+    deploy(&mut sim, vec![web]);
     let back = admit::rollback_service(&sim.state, "web", None, None, sim.now);
     let wanted = "route h0.test asks for no login any more";
     assert_eq!(sim.admit(back).warnings, [wanted]);
@@ -1152,39 +1152,82 @@ fn files_drop_only_their_own_guards() {
 }
 
 #[test]
-fn a_guard_is_manual_until_files_have_it() {
-    let close = |s: &mut ServiceSpec| s.routes[0].allow = vec!["10.0.0.0/8".parse().unwrap()];
-    let open = routed("web", "a", &[80]);
-    let mut closed = routed("web", "b", &[80]);
-    close(&mut closed);
-    for (name, between, goes_back, is_refused) in [
-        ("other files", routed("s_other", "a", &[]), false, true),
-        ("no route", routed("web", "a", &[]), false, true),
-        ("merged", closed.clone(), false, true),
-        ("written", closed.clone(), false, false),
-        ("written and undone", closed, true, true),
+fn a_guard_is_recorded_until_somebody_removes_it_by_name() {
+    let with = |words: &str| ServiceSpec {
+        routes: routes(words),
+        ..routed("web", "a", &[])
+    };
+    for (steps, is_refused) in [
+        ("other", true),
+        ("unrouted", true),
+        ("written", true),
+        ("written back", true),
+        ("down", true),
+        ("down back", true),
+        ("down week", true),
+        ("command down", false),
+        ("flag written", false),
     ] {
-        let mut sim = Sim::new(2);
-        deploy(&mut sim, vec![open.clone()]);
-        sim.update(close);
-        let mut between = stack_of("s", between);
-        between
-            .merged_services
-            .extend((name == "merged").then(|| "web".to_owned()));
-        let decision = admit::deploy_stack(&sim.state, between, false, sim.now, &mut sim.ids);
-        sim.admit(decision);
-        if goes_back {
-            let back = admit::rollback_stack(&sim.state, "s", None, sim.now, &mut sim.ids);
-            sim.admit(back);
+        let (mut sim, open) = (Sim::new(2), stack_of("s", with("a:80")));
+        deploy(&mut sim, open.services.clone());
+        sim.update(|s| s.routes = routes("a:80+"));
+        for step in steps.split(' ') {
+            let mut files = open.clone();
+            match step {
+                "other" => files.services = vec![routed("s_other", "a", &[])],
+                "unrouted" => files.services[0].routes.clear(),
+                "written" => files.services = vec![with("a:80+ b:80")],
+                "flag" => files.opens_routes = vec!["a.test".into()],
+                "command" => {
+                    sim.update(|s| s.routes = routes("a:80"));
+                    continue;
+                }
+                "week" => {
+                    let mut scratch = crate::state::Scratch::new(&sim.state);
+                    let later = sim.now + model::object::REMOVED_STACK_AGE;
+                    assert_eq!(crate::stacks::forget_unneeded(&mut scratch, later), None);
+                    sim.commit(scratch.into_txn());
+                    continue;
+                }
+                _ => {}
+            }
+            let decision = match step {
+                "down" => admit::remove_stacks(&sim.state, &["s".into()]),
+                "back" => admit::rollback_stack(&sim.state, "s", None, sim.now, &mut sim.ids),
+                _ => admit::deploy_stack(&sim.state, files, false, sim.now, &mut sim.ids),
+            };
+            sim.admit(decision);
+            sim.run(5);
         }
-        let answer = admit::deploy_stack(
-            &sim.state,
-            stack_of("s", open.clone()),
-            false,
-            sim.now,
-            &mut sim.ids,
-        );
-        assert_eq!(answer.is_err(), is_refused, "{name}");
+        let answer = admit::deploy_stack(&sim.state, open, false, sim.now, &mut sim.ids);
+        assert_eq!(answer.is_err(), is_refused, "{steps}");
+    }
+}
+
+#[test]
+fn the_rollback_of_a_service_keeps_recorded_guards() {
+    for (closed, wanted) in [("a:80+ b:80+", "a:80+"), ("a:80 a/admin:80+", "a:80 a/admin:80+")] {
+        for is_automatic in [true, false] {
+            let (mut sim, mut web) = (Sim::new(2), routed("web", "a", &[]));
+            web.routes = routes("a:80");
+            web.update.failure_action = model::spec::FailureAction::Rollback;
+            deploy(&mut sim, vec![web]);
+            let task = sim.web().spec.task.clone();
+            sim.update(image("unready"));
+            sim.update(|s| s.routes = routes(closed));
+            if !is_automatic {
+                let back = admit::rollback_service(&sim.state, "web", None, None, sim.now);
+                assert!(
+                    sim.admit(back)
+                        .warnings
+                        .concat()
+                        .contains("`allow` of route a.test")
+                );
+            }
+            sim.run(60);
+            assert!(sim.web().spec.task.images().eq(task.images()), "{closed}");
+            assert_eq!(sim.web().spec.routes, routes(wanted));
+        }
     }
 }
 

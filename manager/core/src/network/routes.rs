@@ -2,6 +2,7 @@
 //! programs of a host.
 
 pub(crate) mod authorities;
+pub(crate) mod guards;
 pub(crate) mod logins;
 pub(crate) mod openings;
 pub(crate) mod reach;

@@ -76,6 +76,7 @@ impl State {
             pruned: Vec::new(),
             results: Vec::new(),
             manual_files: Vec::new(),
+            manual_guards: Vec::new(),
             steps: None,
             passed_hooks: Vec::new(),
             home: None,
