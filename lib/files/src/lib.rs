@@ -8,6 +8,8 @@
 mod confined;
 mod data_folder;
 pub mod kernel_paths;
+#[cfg(target_os = "linux")]
+mod project_paths;
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -17,6 +19,8 @@ use std::path::{Path, PathBuf};
 #[cfg(target_os = "linux")]
 pub use confined::open_confined;
 pub use data_folder::{data_set_aside, folder_id, lacks_data};
+#[cfg(target_os = "linux")]
+pub use project_paths::open_project_path;
 
 /// Permission bits of a file that only its owner can read.
 pub const PRIVATE: u32 = 0o600;

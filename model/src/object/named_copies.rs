@@ -10,6 +10,8 @@ pub struct NamedCopies {
     pub origin: CopyOrigin,
     /// The containers of that deploy, with an administrator's later updates. Others get no later files.
     pub task: TaskSpec,
+    /// The numbers of the revisions in the service's history that were named too. A rollback to their containers keeps the renewal.
+    pub earlier: Vec<u64>,
 }
 
 /// The originals of the copied files of a service.
@@ -47,8 +49,8 @@ pub struct CopyRenewal {
     pub origin: CopyOrigin,
     /// The numbers of the specs whose tasks get them.
     pub revisions: Vec<u64>,
-    /// When a rollback has chosen the stored copies. Only a path that has changed since then replaces them.
-    pub held_since: Option<Timestamp>,
+    /// The files that a rollback has changed, added or removed. Those of a path stay so until one of them changes after `stored_at`.
+    pub taken_back: Vec<CopiedPath>,
     /// When the service got the stored copies. An empty folder that has not changed since then is the mount point of a missing disk.
     pub stored_at: Option<Timestamp>,
 }

@@ -34,11 +34,17 @@ impl Runtime {
     }
 
     /// Gives new contents, owners and modes to given files of a running container. With `folder`, which must be a read-only tmpfs,
-    /// they become its only files. This blocks the calling thread.
+    /// they become its only files, beside those at or below a path of `spared`. This blocks the calling thread.
     ///
     /// # Errors
     /// As for [`Self::given_file`], or a file is outside of the folder. Some files may be new then.
-    pub fn renew_files(&self, id: &str, folder: Option<&str>, files: &[FileMount]) -> io::Result<()> {
+    pub fn renew_files(
+        &self,
+        id: &str,
+        folder: Option<&str>,
+        files: &[FileMount],
+        spared: &[String],
+    ) -> io::Result<()> {
         // One renewal would remove the unfinished file of another.
         static WRITER: Mutex<()> = Mutex::new(());
         let Some(folder) = folder else {
@@ -56,7 +62,14 @@ impl Runtime {
         let paths = paths.collect::<io::Result<Vec<_>>>()?;
         let mounted = Vec::from_iter(files.iter().map(|file| self.given_file(id, &file.target)));
         let _alone = WRITER.lock().unwrap_or_else(PoisonError::into_inner);
-        remove_others(&root, &paths)?;
+        let spared = spared
+            .iter()
+            .filter_map(|path| Path::new(path).strip_prefix(folder).ok());
+        remove_others(
+            &root,
+            &paths,
+            &Vec::from_iter(spared.map(|inner| root.join(inner))),
+        )?;
         for ((file, path), mounted) in files.iter().zip(&paths).zip(mounted) {
             match mounted {
                 Ok(given) => given.renew(file)?,
@@ -150,15 +163,23 @@ fn path_below<'a>(folder: &str, target: &'a str) -> io::Result<&'a Path> {
     inner.ok_or_else(|| io::Error::other(format!("{target} is not in {folder}")))
 }
 
-/// Leaves only plain files of `kept` in a folder. The kernel detaches what another namespace has mounted on a removed file.
-fn remove_others(folder: &Path, kept: &[PathBuf]) -> io::Result<()> {
+/// Leaves only plain files of `kept` in a folder, and those of `spared` that are not in their way.
+/// The kernel detaches what another namespace has mounted on a removed file.
+fn remove_others(folder: &Path, kept: &[PathBuf], spared: &[PathBuf]) -> io::Result<()> {
     for entry in files::entries_in(folder)? {
         let (path, kind) = (entry.path(), entry.file_type()?);
-        if kind.is_dir() && kept.iter().any(|file| *file != path && file.starts_with(&path)) {
-            remove_others(&path, kept)?;
+        let is_above = |files: &[PathBuf]| files.iter().any(|file| *file != path && file.starts_with(&path));
+        let is_spared = spared.iter().any(|own| path.starts_with(own));
+        let stays = if kind.is_dir() {
+            !kept.contains(&path) && (is_spared || is_above(kept) || is_above(spared))
+        } else {
+            kind.is_file() && !is_above(kept) && (is_spared || kept.contains(&path))
+        };
+        if kind.is_dir() && stays {
+            remove_others(&path, kept, spared)?;
         } else if kind.is_dir() {
             fs::remove_dir_all(&path)?;
-        } else if !kind.is_file() || !kept.contains(&path) {
+        } else if !stays {
             fs::remove_file(&path)?;
         }
     }

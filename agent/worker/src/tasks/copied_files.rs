@@ -1,7 +1,8 @@
 //! Renews the copied files of a project's container from the folder on this node, before a start, an exec and a signal.
 //!
-//! The managers say which paths an administrator has named. A path that cannot be read keeps its copy, and fails nothing.
+//! The managers say which paths an administrator has named. An entry that cannot be read keeps its copy, and holds no other back.
 
+use std::collections::{BTreeMap, VecDeque};
 use std::fs::{self, File};
 use std::io::{self, Read};
 use std::os::fd::AsRawFd;
@@ -9,7 +10,6 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::Duration;
 
-use model::Timestamp;
 use model::assignment::AssignmentSet;
 use model::object::{CopiedPath, CopyRenewal, Task};
 use model::spec::{CONFIG_MAX, ContainerSpec};
@@ -35,12 +35,23 @@ static THREADS: Semaphore = Semaphore::const_new(16);
 pub(super) struct PresentCopy {
     path: CopiedPath,
     files: Vec<FileMount>,
+    /// The paths in the container at and below which all other files stay as they are.
+    kept: Vec<String>,
 }
 
 impl PresentCopy {
     /// Replaces the stored copies among the files of a new container.
     pub(super) fn replace_in(self, files: &mut Vec<FileMount>) {
-        files.retain(|file| !Path::new(&file.target).starts_with(&self.path.target));
+        files.retain(|file| {
+            let at = Path::new(&file.target);
+            let stays = !at.starts_with(&self.path.target) || self.kept.iter().any(|own| at.starts_with(own));
+            // A file may have become a folder, or the reverse.
+            stays
+                && !self
+                    .files
+                    .iter()
+                    .any(|new| at.starts_with(&new.target) || Path::new(&new.target).starts_with(at))
+        });
         files.extend(self.files);
     }
 }
@@ -61,10 +72,9 @@ impl TaskContext {
         in_time(move || {
             let paths = renewal.origin.paths.iter().filter(|path| path.companion == companion);
             Vec::from_iter(paths.filter_map(|path| {
-                read(&renewal, path, &spec.container).unwrap_or_else(|error| {
+                read(&renewal, path, &spec.container).inspect_err(|error| {
                     tracing::warn!(%task, %error, path = %path.source, "cannot read a path of the project, so the container keeps its copy: run `rswarm up`");
-                    None
-                })
+                }).ok()
             }))
         })
         .await
@@ -81,9 +91,9 @@ impl TaskContext {
         }
         let (runtime, container) = (self.runtime.clone(), view.runtime_id());
         in_time(move || {
-            for PresentCopy { path, files } in copies {
+            for PresentCopy { path, files, kept } in copies {
                 let folder = path.is_folder.then_some(path.target.as_str());
-                if let Err(error) = runtime.renew_files(&container, folder, &files) {
+                if let Err(error) = runtime.renew_files(&container, folder, &files, &kept) {
                     tracing::warn!(%container, %error, path = %path.target, "cannot renew a copied file: run `rswarm up`");
                 }
             }
@@ -108,107 +118,150 @@ async fn in_time<T: Default + Send + 'static>(job: impl FnOnce() -> T + Send + '
     })
 }
 
-/// A handle that opens no device and waits for no pipe.
-fn handle(folder: impl std::os::fd::AsFd, path: &str, resolve: ResolveFlags) -> io::Result<File> {
-    let flags = OFlags::PATH | OFlags::CLOEXEC;
-    Ok(files::open_confined(
-        folder,
-        path,
-        flags,
-        Mode::empty(),
-        resolve | ResolveFlags::NO_MAGICLINKS,
-    )?
-    .into())
+/// Reads the entries of one path. Their names are empty for the path itself, and otherwise start with a slash.
+struct PathReader<'a> {
+    root: File,
+    target: &'a str,
+    entries_left: usize,
+    bytes_left: usize,
+    /// The files by their names, each with the time of its last change in milliseconds.
+    found: BTreeMap<String, (FileMount, i128)>,
 }
 
-/// Root reads for the owner of the folder, so no link may lead out of it, and a path outside of it may have no link.
-fn open_source(renewal: &CopyRenewal, source: &str) -> io::Result<File> {
-    let origin = &renewal.origin;
-    let both = [
-        origin.folder.clone().into(),
-        Path::new(&origin.folder).join(source),
-    ];
-    file_servers::check(&both, SHORT_PATIENCE).map_err(|error| io::Error::other(error.to_string()))?;
-    // Who owns a folder above it could put a link to another folder of the same owner, such as /etc, in its place.
-    let folder = handle(rustix::fs::CWD, &origin.folder, ResolveFlags::NO_SYMLINKS)?;
-    // Any user can make a deleted folder below /tmp again.
-    if folder.metadata()?.uid() != origin.owner {
-        return Err(io::Error::other(
-            "the project's folder has another owner than at the deploy",
-        ));
+impl PathReader<'_> {
+    /// Reads a file, or returns the names in a folder.
+    fn visit(&mut self, name: &str) -> io::Result<Vec<String>> {
+        if self.found.contains_key(name) {
+            return Ok(Vec::new());
+        }
+        let entry = if name.is_empty() {
+            self.root.try_clone()?
+        } else {
+            // As in a mount, a link reaches nothing of the host outside of the path.
+            let inside = ResolveFlags::BENEATH | ResolveFlags::NO_MAGICLINKS;
+            let flags = OFlags::PATH | OFlags::CLOEXEC;
+            File::from(files::open_confined(
+                &self.root,
+                format!(".{name}"),
+                flags,
+                Mode::empty(),
+                inside,
+            )?)
+        };
+        let (meta, opened) = (entry.metadata()?, format!("/proc/self/fd/{}", entry.as_raw_fd()));
+        let too_large = || io::Error::other("it is too large for a copy");
+        if meta.is_dir() {
+            let entries = fs::read_dir(&opened)?.take(self.entries_left + 1);
+            let names = entries.map(|own| Ok(format!("{name}/{}", own?.file_name().to_string_lossy())));
+            let names = names.collect::<io::Result<Vec<_>>>()?;
+            self.entries_left = self.entries_left.checked_sub(names.len()).ok_or_else(too_large)?;
+            return Ok(names);
+        }
+        if !meta.is_file() {
+            return Err(io::Error::other("it is a socket, a pipe or a device"));
+        }
+        if meta.len() > self.bytes_left as u64 {
+            return Err(too_large());
+        }
+        let mut content = Vec::new();
+        File::open(&opened)?
+            .take(self.bytes_left as u64 + 1)
+            .read_to_end(&mut content)?;
+        self.bytes_left = self.bytes_left.checked_sub(content.len()).ok_or_else(too_large)?;
+        let file = FileMount {
+            target: format!("{}{name}", self.target),
+            content,
+            uid: meta.uid(),
+            gid: meta.gid(),
+            mode: meta.mode() & 0o7777,
+            writable: false,
+        };
+        self.found.insert(name.to_owned(), (file, changed_ms(&meta)));
+        Ok(Vec::new())
     }
-    let resolve = if source.starts_with('/') {
-        ResolveFlags::NO_SYMLINKS
-    } else {
-        ResolveFlags::BENEATH
-    };
-    handle(&folder, if source.is_empty() { "." } else { source }, resolve)
 }
 
-/// All files of a path; absent: the stored copies hold.
-fn read(renewal: &CopyRenewal, path: &CopiedPath, spec: &ContainerSpec) -> io::Result<Option<PresentCopy>> {
-    let root = open_source(renewal, &path.source)?;
-    if root.metadata()?.is_dir() != path.is_folder {
+fn changed_ms(meta: &fs::Metadata) -> i128 {
+    i128::from(meta.ctime()) * 1000 + i128::from(meta.ctime_nsec()) / 1_000_000
+}
+
+/// The files of a path that can be read, and that no rollback holds.
+fn read(renewal: &CopyRenewal, path: &CopiedPath, spec: &ContainerSpec) -> io::Result<PresentCopy> {
+    let folder = Path::new(&renewal.origin.folder);
+    file_servers::check(&[folder.to_owned(), folder.join(&path.source)], SHORT_PATIENCE)
+        .map_err(|error| io::Error::other(error.to_string()))?;
+    let root = files::open_project_path(folder, renewal.origin.owner, Path::new(&path.source))?;
+    let meta = root.metadata()?;
+    if meta.is_dir() != path.is_folder {
         return Err(io::Error::other("it is another kind of file than at the deploy"));
     }
+    let mut reader = PathReader {
+        root,
+        target: &path.target,
+        entries_left: ENTRIES_MAX,
+        bytes_left: CONFIG_MAX.max(BYTES_MAX / renewal.origin.paths.len().max(1)),
+        found: BTreeMap::new(),
+    };
+    // The deployed files come first, so that new ones cannot use up the limits. The walk below reports their errors.
     let secrets = spec.secrets.iter().map(|own| (&own.target, SECRETS_FOLDER));
-    let mut targets = secrets.chain(spec.configs.iter().map(|own| (&own.target, "/")));
-    let access = targets.find(|(own, folder)| {
-        path.keeps_access && Path::new(&target_path(own, folder)) == Path::new(&path.target)
-    });
-    let too_large = || io::Error::other("it is too large for a copy");
-    let (mut todo, mut files) = (vec![(String::new(), root.try_clone()?)], Vec::new());
-    let share = CONFIG_MAX.max(BYTES_MAX / renewal.origin.paths.len().max(1));
-    let (mut entries_left, mut bytes_left, mut changed_ms) = (ENTRIES_MAX, share, 0_i128);
-    while let Some((inner, found)) = todo.pop() {
-        let (meta, opened) = (found.metadata()?, format!("/proc/self/fd/{}", found.as_raw_fd()));
-        changed_ms =
-            changed_ms.max(i128::from(meta.ctime()) * 1000 + i128::from(meta.ctime_nsec()) / 1_000_000);
-        if meta.is_dir() {
-            for entry in fs::read_dir(&opened)? {
-                entries_left = entries_left.checked_sub(1).ok_or_else(too_large)?;
-                let name = entry?.file_name().to_string_lossy().into_owned();
-                // As in a mount, a link reaches nothing of the host outside of the path.
-                let next = handle(&root, &format!(".{inner}/{name}"), ResolveFlags::BENEATH)?;
-                todo.push((format!("{inner}/{name}"), next));
-            }
-        } else if meta.is_file() {
-            let mut content = Vec::new();
-            File::open(&opened)?
-                .take(bytes_left as u64 + 1)
-                .read_to_end(&mut content)?;
-            bytes_left = bytes_left.checked_sub(content.len()).ok_or_else(too_large)?;
-            let on_disk = (meta.uid(), meta.gid(), meta.mode() & 0o7777);
-            let (uid, gid, mode) = access.map_or(on_disk, |(own, _)| (own.uid, own.gid, own.mode));
-            files.push(FileMount {
-                target: format!("{}{inner}", path.target),
-                content,
-                uid,
-                gid,
-                mode,
-                writable: false,
-            });
-        } else {
-            return Err(io::Error::other("it has a socket, a pipe or a device"));
+    for (own, above) in secrets.chain(spec.configs.iter().map(|own| (&own.target, "/"))) {
+        let at = target_path(own, above);
+        let Ok(inner) = Path::new(&at).strip_prefix(&path.target) else {
+            continue;
+        };
+        let name = format!("/{}", inner.display());
+        let name = name.trim_end_matches('/');
+        if reader.visit(name).is_ok()
+            && path.keeps_access
+            && let Some((file, _)) = reader.found.get_mut(name)
+        {
+            (file.uid, file.gid, file.mode) = (own.uid, own.gid, own.mode);
         }
     }
-    let has_changed = |since: Timestamp| changed_ms > i128::from(since.0);
-    if files.is_empty() && !renewal.stored_at.is_some_and(has_changed) {
+    let (mut todo, mut kept) = (VecDeque::from([String::new()]), Vec::new());
+    while let Some(name) = todo.pop_front() {
+        match reader.visit(&name) {
+            Ok(names) => todo.extend(names),
+            Err(error) => {
+                tracing::warn!(%error, folder = %renewal.origin.folder, path = %path.source, entry = ?name, "cannot copy an entry of the project: run `rswarm up`");
+                kept.push(format!("{}{name}", path.target));
+            }
+        }
+    }
+    let is_new = |changed: i128| renewal.stored_at.is_some_and(|at| changed > i128::from(at.0));
+    if reader.found.is_empty() && kept.is_empty() && !is_new(changed_ms(&meta)) {
         return Err(io::Error::other("it is empty, so its disk may be missing"));
     }
-    let is_newer = renewal.held_since.is_none_or(has_changed);
-    Ok(is_newer.then(|| PresentCopy {
+    let held = renewal
+        .taken_back
+        .iter()
+        .filter(|own| own.companion == path.companion);
+    let held = Vec::from_iter(
+        held.map(|own| Path::new(&own.target))
+            .filter(|at| at.starts_with(&path.target)),
+    );
+    let is_held = |file: &FileMount| held.contains(&Path::new(&file.target));
+    if !reader
+        .found
+        .values()
+        .any(|(file, changed)| is_held(file) && is_new(*changed))
+    {
+        reader.found.retain(|_, (file, _)| !is_held(file));
+        kept.extend(held.iter().map(|at| at.display().to_string()));
+    }
+    Ok(PresentCopy {
         path: path.clone(),
-        files,
-    }))
+        files: reader.found.into_values().map(|(file, _)| file).collect(),
+        kept,
+    })
 }
 
 #[cfg(test)]
 mod tests {
-    use std::os::unix::fs::symlink;
+    use std::os::unix::fs::{PermissionsExt, symlink};
 
-    use model::NodeId;
     use model::object::CopyOrigin;
+    use model::{NodeId, Timestamp};
 
     use super::*;
 
@@ -225,7 +278,7 @@ mod tests {
         CopyRenewal {
             origin,
             revisions: Vec::new(),
-            held_since: None,
+            taken_back: Vec::new(),
             stored_at: None,
         }
     }
@@ -237,7 +290,7 @@ mod tests {
             is_folder: source == "conf",
             ..CopiedPath::default()
         };
-        let mut copy = read(renewal, &path, &ContainerSpec::default()).ok()??;
+        let mut copy = read(renewal, &path, &ContainerSpec::default()).ok()?;
         String::from_utf8(copy.files.pop()?.content).ok()
     }
 
@@ -254,6 +307,7 @@ mod tests {
                 .display()
                 .to_string()
         };
+        fs::set_permissions(above.path(), fs::Permissions::from_mode(0o770)).unwrap();
         fs::write(at("other"), "other").unwrap();
         for (link, to) in [
             ("shop/in", "conf/a"),
@@ -269,7 +323,7 @@ mod tests {
             ("in", Some("own")),
             ("out", None),
             ("up/other", None),
-            ("conf", None),
+            ("conf", Some("own")),
             (at("other").as_str(), Some("other")),
             (at("link").as_str(), None),
         ] {
@@ -292,7 +346,7 @@ mod tests {
             ..CopiedPath::default()
         };
         let count =
-            |renewal: &CopyRenewal| Some(read(renewal, &path, &ContainerSpec::default()).ok()??.files.len());
+            |renewal: &CopyRenewal| Some(read(renewal, &path, &ContainerSpec::default()).ok()?.files.len());
         fs::remove_file(conf.join("a")).unwrap();
         for (stored, wanted) in [(u64::MAX, None), (1, Some(0))] {
             renewal.stored_at = Some(Timestamp(stored));
@@ -304,20 +358,78 @@ mod tests {
         assert_eq!(count(&renewal), Some(2));
         fs::write(conf.join("../.env"), "private").unwrap();
         symlink("../.env", conf.join("env")).unwrap();
-        assert_eq!(count(&renewal), None);
+        assert_eq!(count(&renewal), Some(2));
+    }
+
+    /// The files of a new container that has the stored copies `a` and `b` of the folder.
+    fn started(renewal: &CopyRenewal) -> String {
+        let (mut spec, mut files) = (ContainerSpec::default(), Vec::new());
+        for at in ["/in/a", "/in/b"] {
+            let (uid, gid, mode) = (0, 0, 0o444);
+            spec.configs.push(model::spec::ConfigRef {
+                id: model::ConfigId::NIL,
+                name: String::new(),
+                target: model::spec::FileTarget {
+                    name: at.into(),
+                    uid,
+                    gid,
+                    mode,
+                },
+            });
+            files.push(FileMount {
+                target: at.into(),
+                content: b"stored".to_vec(),
+                uid,
+                gid,
+                mode,
+                writable: false,
+            });
+        }
+        let path = CopiedPath {
+            source: "conf".into(),
+            target: "/in".into(),
+            is_folder: true,
+            ..CopiedPath::default()
+        };
+        read(renewal, &path, &spec).unwrap().replace_in(&mut files);
+        files.sort_by(|a, b| a.target.cmp(&b.target));
+        Vec::from_iter(files.iter().map(|file| String::from_utf8_lossy(&file.content))).join(" ")
     }
 
     #[test]
-    fn a_rollback_holds_until_the_file_changes() {
+    fn an_entry_that_cannot_be_copied_holds_no_other_back() {
         let above = tempfile::tempdir().unwrap();
-        let mut renewal = project(above.path());
-        let written = fs::metadata(above.path().join("shop/conf/a"))
+        let (renewal, conf) = (project(above.path()), above.path().join("shop/conf"));
+        assert_eq!(started(&renewal), "own");
+        symlink("gone", conf.join("b")).unwrap();
+        File::create(conf.join("large"))
             .unwrap()
-            .ctime()
-            .unsigned_abs();
-        for (rollback, wanted) in [(written + 1, None), (written - 1, Some("own"))] {
-            renewal.held_since = Some(Timestamp(rollback * 1000));
-            assert_eq!(content(&renewal, "conf").as_deref(), wanted);
+            .set_len(BYTES_MAX as u64)
+            .unwrap();
+        assert_eq!(started(&renewal), "own stored");
+        for number in 0..ENTRIES_MAX {
+            fs::write(conf.join(number.to_string()), "new").unwrap();
+        }
+        assert_eq!(started(&renewal), "own stored");
+    }
+
+    #[test]
+    fn a_rollback_holds_until_a_file_changes_that_it_took_back() {
+        let above = tempfile::tempdir().unwrap();
+        let (mut renewal, conf) = (project(above.path()), above.path().join("shop/conf"));
+        let written =
+            |name: &str| u64::try_from(changed_ms(&fs::metadata(conf.join(name)).unwrap())).unwrap();
+        // The kernel's clock for files has steps of some milliseconds.
+        while !conf.join("b").exists() || written("b") <= written("a") {
+            fs::write(conf.join("b"), "later").unwrap();
+        }
+        renewal.taken_back.push(CopiedPath {
+            target: "/in/a".into(),
+            ..CopiedPath::default()
+        });
+        for (rollback, wanted) in [(written("a"), "stored later"), (written("a") - 1, "own later")] {
+            renewal.stored_at = Some(Timestamp(rollback));
+            assert_eq!(started(&renewal), wanted);
         }
     }
 }

@@ -107,7 +107,7 @@ impl CopyUsers {
         {
             return Ok(Some(stack));
         }
-        machine.files = Box::new(deployed_folder::LastingFiles::of(&self.source.folder));
+        machine.files = Box::new(deployed_folder::LastingFiles::of(&self.source));
         self.read(&machine, &options).map(Some)
     }
 }

@@ -11,14 +11,15 @@ use model::ids::IdSource;
 use model::object::{CopiedPath, CopyOrigin, CopyRenewal, Key, NamedCopies, Object, ObjectKind, Service};
 use model::spec::{
     ConfigRef, ConfigSpec, ContainerSpec, FILE_PATH_LABEL, FileTarget, Labels, PROJECT_FILE_LABEL, SecretRef,
-    SecretSpec, ServiceSpec, StackOrigin, StackSource, StackSpec, TaskSpec, is_copied_file,
+    SecretSpec, ServiceSpec, StackOrigin, StackSource, StackSpec, is_copied_file,
 };
 use model::{ConfigId, Level, SecretId, Timestamp};
 
 use super::switch::{Switch, SwitchedServices, decide};
 use super::{Admitted, Refusal, owner, secrets_and_configs, validate};
 use crate::orchestrate::copied_mounts::{
-    config_path, copy_renewal, differ_only_in_copies, mount_of, secret_path,
+    config_path, container_of, content_at, copy_renewal, differ_only_in_copies, mount_of, named_revisions,
+    secret_path,
 };
 use crate::orchestrate::{only_restarts, revision};
 use crate::state::{Kind, Scratch, State, references};
@@ -278,6 +279,9 @@ pub(super) fn record_paths(before: &State, scratch: &mut Scratch, sent: &StackSp
             Arc::new(NamedCopies {
                 origin,
                 task: service.spec.task.clone(),
+                earlier: before
+                    .service(service.id)
+                    .map_or_else(Vec::new, |old| named_revisions(before, old, service.spec_version)),
             })
         });
         // A deploy from a clone that changes no container leaves the files to their folder.
@@ -305,7 +309,7 @@ pub fn keep_named_copies(state: &State, rights: &Rights, mut admitted: Admitted)
         if rights.is_admin()
             && let Action::Put(Object::Service(new)) = action
             && let Some(old) = state.service(new.id)
-            && let Some(named) = named_after_update(state, old, &new.spec.task)
+            && let Some(named) = named_after_update(state, old, new)
         {
             Arc::make_mut(new).named_copies = Some(Arc::new(named));
         }
@@ -313,50 +317,37 @@ pub fn keep_named_copies(state: &State, rights: &Rights, mut admitted: Admitted)
     admitted
 }
 
-fn named_after_update(state: &State, old: &Service, new: &TaskSpec) -> Option<NamedCopies> {
+fn named_after_update(state: &State, old: &Service, new: &Service) -> Option<NamedCopies> {
     let (named, mut origin) = (old.named_copies.as_ref()?, copy_renewal(state, old)?.origin);
     // The node must not put a file back that the update has removed or replaced.
-    origin.paths.retain(|path| {
-        let [was, is] = [&old.spec.task, new].map(|task| {
-            let (_, own, _) = task
-                .named_containers()
-                .find(|(name, ..)| path.companion.is_empty() || *name == path.companion)?;
-            let is_inside = |at: &Path| at.starts_with(&path.target);
-            Some((
-                BTreeSet::from_iter(
-                    own.secrets
-                        .iter()
-                        .map(|file| (secret_path(file), file.id))
-                        .filter(|(at, _)| is_inside(at)),
-                ),
-                BTreeSet::from_iter(
-                    own.configs
-                        .iter()
-                        .map(|file| (config_path(file), file.id))
-                        .filter(|(at, _)| is_inside(at)),
-                ),
-                Vec::from_iter(
-                    own.mounts
-                        .iter()
-                        .filter(|mount| is_inside(Path::new(&mount.target))),
-                ),
-            ))
-        });
-        was == is
-    });
+    origin
+        .paths
+        .retain(|path| content_at(state, &old.spec.task, path) == content_at(state, &new.spec.task, path));
     // A rollback holds while the versions of the files differ from the named ones.
-    let mut task = new.clone();
-    for ((is, was), first) in task
-        .containers_mut()
-        .zip(old.spec.task.containers())
-        .zip(named.task.containers())
-    {
-        if (&is.secrets, &is.configs) == (&was.secrets, &was.configs) {
-            is.secrets.clone_from(&first.secrets);
-            is.configs.clone_from(&first.configs);
-        }
+    let mut task = new.spec.task.clone();
+    for path in &origin.paths {
+        let place = task
+            .named_containers()
+            .position(|(name, ..)| path.companion.is_empty() || name == path.companion)?;
+        let (is, first) = (
+            task.containers_mut().nth(place)?,
+            container_of(&named.task, path)?,
+        );
+        let has_secret = |file: &SecretRef| secret_path(file).starts_with(&path.target);
+        let has_config = |file: &ConfigRef| config_path(file).starts_with(&path.target);
+        is.secrets.retain(|file| !has_secret(file));
+        is.secrets
+            .extend(first.secrets.iter().filter(|file| has_secret(file)).cloned());
+        is.configs.retain(|file| !has_config(file));
+        is.configs
+            .extend(first.configs.iter().filter(|file| has_config(file)).cloned());
     }
-    Some(NamedCopies { origin, task })
+    let earlier = named_revisions(state, old, new.spec_version);
+    Some(NamedCopies {
+        origin,
+        task,
+        earlier,
+    })
 }
 
 fn named_origin(state: &State, service: &Service, sent: &StackSpec) -> Option<CopyOrigin> {
@@ -440,7 +431,7 @@ pub fn is_renewed_by_node(state: &State, service: &Service, project: &StackSpec)
                 .iter()
                 .any(|own| Path::new(&own.target) == target)
         };
-        renewal.held_since.is_none()
+        renewal.taken_back.is_empty()
             && is_at_origin(state, service, project)
             && compare(state, service, project)
                 .iter()
@@ -525,9 +516,16 @@ fn renew(
     validate::service(&spec)?;
     // These copies are no rollback, so they do not hold.
     if let Some(CopyRenewal { origin, .. }) = copy_renewal(scratch, &new) {
-        let task = spec.task.clone();
+        let (task, earlier) = (
+            spec.task.clone(),
+            named_revisions(scratch, old, old.spec_version + 1),
+        );
         scratch.edit_service(old.id, |s| {
-            s.named_copies = Some(Arc::new(NamedCopies { origin, task }))
+            s.named_copies = Some(Arc::new(NamedCopies {
+                origin,
+                task,
+                earlier,
+            }))
         });
     }
     if new.spec_version != old.spec_version {
@@ -753,23 +751,38 @@ mod tests {
             &mut sim.ids,
         );
         sim.admit(made);
-        assert_eq!(renewal(&sim).unwrap().held_since, None);
+        assert!(renewal(&sim).unwrap().taken_back.is_empty());
     }
 
     #[test]
-    fn a_rollback_holds_the_copies_and_other_containers_get_none() {
-        for (image, is_held) in [("v1", Some(true)), ("v2", None)] {
-            let mut sim = Sim::new(2);
+    fn a_rollback_to_a_version_of_an_administrator_holds_only_what_it_takes_back() {
+        for row @ (owner, source, image, files, wanted) in [
+            (Some(0), "conf", "v1", "a=2 b=1", Some("1 /conf/a")),
+            (Some(0), "conf", "v2", "a=1 c=1", Some("1 /conf/b /conf/c")),
+            (Some(0), "conf", "v2", "a=1 b=1", Some("1 ")),
+            (Some(0), "other", "v2", "a=1 b=1", Some("0")),
+            (None, "conf", "v2", "a=1 b=1", None),
+        ] {
+            let (mut sim, mut first) = (Sim::new(2), project("/st", "v1", source, "a=1 b=1"));
+            first.source = on_node("/st", "v1", "", owner).source;
             sim.write_at(Level::NAMED_COPIES);
-            deploy(&mut sim, on_node("/st", "v1", "a=1", Some(0)));
-            deploy(&mut sim, on_node("/st", image, "a=2", Some(0)));
-            assert_eq!(renewal(&sim).unwrap().held_since, None);
+            deploy(&mut sim, first);
+            deploy(&mut sim, on_node("/st", image, files, Some(0)));
             let now = sim.now;
             let made = crate::admit::rollback_service(&sim.state, "web", None, None, now);
             sim.admit(made);
-            assert_eq!(renewal(&sim).map(|own| own.held_since >= Some(now)), is_held);
-            update(&mut sim, Role::Admin, |own| own.image = "v3".into());
-            assert_eq!(renewal(&sim).map(|own| own.held_since >= Some(now)), is_held);
+            for next in ["v3", "v4"] {
+                let found = renewal(&sim).map(|own| {
+                    let held = Vec::from_iter(own.taken_back.iter().map(|file| file.target.as_str()));
+                    assert!(held.is_empty() || own.stored_at >= Some(now), "{row:?}");
+                    match own.origin.paths.len() {
+                        0 => "0".to_owned(),
+                        paths => format!("{paths} {}", held.join(" ")),
+                    }
+                });
+                assert_eq!(found.as_deref(), wanted, "{row:?} before {next}");
+                update(&mut sim, Role::Admin, |own| own.image = next.into());
+            }
         }
     }
 

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use model::object::{CopyRenewal, Key, Service};
+use model::object::{CopiedPath, CopyRenewal, Key, Service};
 use model::spec::{
-    ConfigRef, ContainerSpec, FILE_PATH_LABEL, MountKind, PROJECT_FILE_LABEL, SecretRef, TaskSpec,
+    ConfigRef, ContainerSpec, FILE_PATH_LABEL, Mount, MountKind, PROJECT_FILE_LABEL, SecretRef, TaskSpec,
 };
 
 use crate::state::{Kind, State, references};
@@ -69,12 +69,97 @@ pub(crate) fn differ_only_in_copies(state: &State, was: &TaskSpec, is: &TaskSpec
     was.0.runs_like(&is.0) && was.1 == is.1
 }
 
+/// What a container has at and below the target of a path.
+#[derive(Default, PartialEq)]
+pub(crate) struct PathContent<'a> {
+    /// Each file with its version, owner, group and mode.
+    files: BTreeSet<(PathBuf, Key, [u32; 3])>,
+    /// The sources and targets that these files stand for.
+    sources: BTreeSet<(PathBuf, PathBuf)>,
+    mounts: Vec<&'a Mount>,
+}
+
+pub(crate) fn container_of<'a>(task: &'a TaskSpec, path: &CopiedPath) -> Option<&'a ContainerSpec> {
+    task.named_containers()
+        .find(|(name, ..)| path.companion.is_empty() || *name == path.companion)
+        .map(|(_, own, _)| own)
+}
+
+pub(crate) fn content_at<'a>(state: &State, task: &'a TaskSpec, path: &CopiedPath) -> PathContent<'a> {
+    let mut content = PathContent::default();
+    let Some(own) = container_of(task, path) else {
+        return content;
+    };
+    let secrets = own
+        .secrets
+        .iter()
+        .map(|file| (secret_path(file), Key::Secret(file.id), &file.target));
+    let configs = own
+        .configs
+        .iter()
+        .map(|file| (config_path(file), Key::Config(file.id), &file.target));
+    for (at, key, target) in secrets
+        .chain(configs)
+        .filter(|(at, ..)| at.starts_with(&path.target))
+    {
+        if let Some(file) = state.object(key) {
+            let source = file.heading().and_then(|own| {
+                own.labels
+                    .get(PROJECT_FILE_LABEL)
+                    .or(own.labels.get(FILE_PATH_LABEL))
+            });
+            content
+                .sources
+                .insert(mount_of(own, source.map_or("", String::as_str), &at));
+        }
+        content
+            .files
+            .insert((at, key, [target.uid, target.gid, target.mode]));
+    }
+    content.mounts.extend(
+        own.mounts
+            .iter()
+            .filter(|mount| Path::new(&mount.target).starts_with(&path.target)),
+    );
+    content
+}
+
+/// The numbers of the revisions of a service with containers that an administrator has named, for when it gets the revision `next`.
+pub(crate) fn named_revisions(state: &State, service: &Service, next: u64) -> Vec<u64> {
+    let Some(named) = &service.named_copies else {
+        return Vec::new();
+    };
+    if next == service.spec_version {
+        return named.earlier.clone();
+    }
+    let earlier = service.history.iter().filter(|own| {
+        named.earlier.contains(&own.number) || differ_only_in_copies(state, &named.task, &own.spec.task)
+    });
+    let last = copy_renewal(state, service).map(|_| service.spec_version);
+    earlier.map(|own| own.number).chain(last).collect()
+}
+
 /// What a node may read for a service; absent: nothing, as after another user has changed more than the copies of its containers.
 pub(crate) fn copy_renewal(state: &State, service: &Service) -> Option<CopyRenewal> {
     let (named, task) = (service.named_copies.as_ref()?, &service.spec.task);
-    if named.task != *task && !differ_only_in_copies(state, &named.task, task) {
+    let is_like = |other: &TaskSpec| other == task || differ_only_in_copies(state, other, task);
+    let is_last = is_like(&named.task);
+    let mut history = service.history.iter().rev();
+    if !is_last && !history.any(|own| named.earlier.contains(&own.number) && is_like(&own.spec.task)) {
         return None;
     }
+    let (mut origin, mut taken_back) = (named.origin.clone(), Vec::new());
+    // A token may roll back too, so no path returns that the last deploy has dropped.
+    origin.paths.retain(|path| {
+        let [was, is] = [&named.task, task].map(|own| content_at(state, own, path));
+        let changed = BTreeSet::from_iter(was.files.symmetric_difference(&is.files).map(|(at, ..)| at));
+        taken_back.extend(changed.into_iter().map(|at| CopiedPath {
+            companion: path.companion.clone(),
+            target: at.display().to_string(),
+            ..CopiedPath::default()
+        }));
+        is_last || (!is.files.is_empty() && was.sources == is.sources && was.mounts == is.mounts)
+    });
     let files =
         |spec: &TaskSpec| BTreeSet::from_iter(references(spec).filter(|key| !matches!(key, Key::Network(_))));
     let stored = files(task);
@@ -95,9 +180,9 @@ pub(crate) fn copy_renewal(state: &State, service: &Service) -> Option<CopyRenew
         .filter(|own| own.is_live() && service.is_current(own));
     let revisions = BTreeSet::from_iter(current.map(|own| own.spec_version).chain([service.spec_version]));
     Some(CopyRenewal {
-        origin: named.origin.clone(),
+        origin,
         revisions: Vec::from_iter(revisions),
-        held_since: chosen.filter(|_| !has_stored(&named.task)),
+        taken_back,
         stored_at: chosen,
     })
 }

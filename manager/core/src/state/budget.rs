@@ -150,7 +150,10 @@ fn without_history(service: &Service) -> usize {
     let copies = service.named_copies.as_ref().map_or(0, |named| {
         let paths = named.origin.paths.iter();
         let paths = paths.map(|own| ITEM_BYTES + own.companion.len() + own.source.len() + own.target.len());
-        (1 + named.earlier.len()) * ITEM_BYTES + named.origin.folder.len() + named.task.encoded_size() + paths.sum::<usize>()
+        (1 + named.earlier.len()) * ITEM_BYTES
+            + named.origin.folder.len()
+            + named.task.encoded_size()
+            + paths.sum::<usize>()
     });
     SERVICE_BYTES + specs + copies + items * ITEM_BYTES + service.endpoint.ports.encoded_size()
 }

@@ -5,6 +5,8 @@ use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
 
 use deploy::{Files, FolderEntry, ProjectNode, ReadError};
+#[cfg(target_os = "linux")]
+use files::open_project_path;
 use model::spec::{Reading, StackOrigin, StackSource};
 
 use super::machine::{Disk, Machine, read_error};
@@ -16,28 +18,24 @@ pub(crate) struct LastingFiles {
     /// The compose and env files as they were deployed. They hide those on the disk.
     texts: BTreeMap<PathBuf, String>,
     folder: PathBuf,
+    /// The owner of the folder at the deploy; absent: no file of the disk is read.
+    owner: Option<u32>,
 }
 
 impl LastingFiles {
-    pub(crate) fn of(folder: &str) -> Self {
+    pub(crate) fn of(source: &StackSource) -> Self {
         Self {
             texts: BTreeMap::new(),
-            folder: folder.into(),
+            folder: PathBuf::from(&source.folder),
+            owner: source.trusted_owner,
         }
     }
+}
 
-    /// Root reads for the owner of the folder, so no link may lead out of it. The check is of the open file, which nobody can swap.
-    fn read_inside(&self, path: &str, max: usize) -> Result<Vec<u8>, ReadError> {
-        let file = std::fs::File::open(path).map_err(read_error)?;
-        let opened = format!("/proc/self/fd/{}", file.as_raw_fd());
-        let real = std::fs::read_link(&opened).map_err(read_error)?;
-        if !real.starts_with(self.folder.canonicalize().map_err(read_error)?) {
-            return Err(ReadError::Other(
-                "a link leads out of the project: run `rswarm compose restart` in its folder".into(),
-            ));
-        }
-        Disk.read(&opened, max)
-    }
+/// Only Linux has nodes.
+#[cfg(not(target_os = "linux"))]
+fn open_project_path(_: &Path, _: u32, _: &Path) -> std::io::Result<std::fs::File> {
+    Err(std::io::ErrorKind::Unsupported.into())
 }
 
 impl Files for LastingFiles {
@@ -54,13 +52,11 @@ impl Files for LastingFiles {
         {
             return Err(ReadError::Other("a stream cannot be read again".into()));
         }
-        if Path::new(path)
-            .strip_prefix(&self.folder)
-            .is_ok_and(|inner| !inner.starts_with(".."))
-        {
-            return self.read_inside(path, max);
-        }
-        Disk.read(path, max)
+        let owner = self
+            .owner
+            .ok_or_else(|| ReadError::Other("no administrator has named it".into()))?;
+        let file = open_project_path(&self.folder, owner, Path::new(path)).map_err(read_error)?;
+        Disk.read(&format!("/proc/self/fd/{}", file.as_raw_fd()), max)
     }
 
     fn list(&self, path: &str) -> Result<Vec<FolderEntry>, ReadError> {
@@ -109,7 +105,7 @@ pub(crate) fn open(
         vars: omitted.chain(source.variables.clone()).collect(),
         files: Box::new(LastingFiles {
             texts: texts.collect(),
-            folder: folder.into(),
+            ..LastingFiles::of(source)
         }),
         renderer: None,
     };
@@ -126,16 +122,38 @@ mod tests {
 
     use super::*;
 
+    fn files_in(folder: &str) -> LastingFiles {
+        LastingFiles::of(&StackSource {
+            folder: folder.into(),
+            trusted_owner: Some(Disk.entry(folder).unwrap().uid),
+            ..StackSource::default()
+        })
+    }
+
     #[test]
-    fn no_link_leads_out_of_the_folder() {
+    fn no_link_of_another_user_leads_to_the_folder_or_out_of_it() {
+        use std::os::unix::fs::PermissionsExt;
         let above = tempfile::tempdir().unwrap();
-        let at = |path: &str| above.path().join(path).display().to_string();
+        let real = above.path().canonicalize().unwrap();
+        std::fs::set_permissions(&real, std::fs::Permissions::from_mode(0o770)).unwrap();
+        let at = |path: &str| real.join(path).display().to_string();
         std::fs::create_dir(at("shop")).unwrap();
-        for (link, file, is_read) in [("shop/in", "shop/own", true), ("shop/out", "other", false)] {
+        for (link, file, is_read) in [
+            ("shop/in", "shop/own", true),
+            ("shop/out", "other", false),
+            ("beside", "other", false),
+        ] {
             std::fs::write(at(file), "1").unwrap();
             std::os::unix::fs::symlink(at(file), at(link)).unwrap();
-            assert_eq!(LastingFiles::of(&at("shop")).read(&at(link), 1).is_ok(), is_read);
+            assert!(files_in(&at("shop")).read(&at(file), 1).is_ok(), "{file}");
+            assert_eq!(
+                files_in(&at("shop")).read(&at(link), 1).is_ok(),
+                is_read,
+                "{link}"
+            );
         }
+        std::os::unix::fs::symlink("shop", at("swapped")).unwrap();
+        assert!(files_in(&at("swapped")).read(&at("swapped/own"), 1).is_err());
     }
 
     #[test]
@@ -165,6 +183,6 @@ mod tests {
                 "{source:?}"
             );
         }
-        assert!(LastingFiles::of("/").read("/dev/stdin", 1).is_err());
+        assert!(files_in("/").read("/dev/stdin", 1).is_err());
     }
 }
