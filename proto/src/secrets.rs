@@ -354,7 +354,7 @@ classify! {
     host::StatsReply { containers, read_at_ns, host_cpu_ns, cpus }
     host::ContainerStats {
         id, name, cpu_ns, memory_bytes, memory_limit_bytes, pids, received_bytes, sent_bytes, disk_read_bytes, disk_written_bytes,
-        cache_bytes, pids_limit, user_cpu_ns, interfaces, throttled_ns, throttled_periods, cpu_periods
+        cache_bytes, pids_limit, user_cpu_ns, interfaces, throttled_ns, throttled_periods, cpu_periods, compose_name
     }
     host::InterfaceStats {
         name, received_bytes, received_packets, received_errors, received_dropped, sent_bytes, sent_packets, sent_errors,

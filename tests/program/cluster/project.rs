@@ -209,7 +209,8 @@ pub(crate) fn keeps_its_data(bed: &Bed) -> Outcome {
     contains(&run("stack diff --at 1h app", 5)?, "+ created service app_db")?;
 
     for (line, code, wanted) in [
-        ("stats --no-stream db", 0, "app_db.1"),
+        ("stats --no-stream db", 0, "app-db-1"),
+        ("ps db", 0, "app-db-1"),
         ("events --since 1h --until 0s once", 0, "exitCode=3"),
         ("wait once", 1, "no container of once runs"),
         ("scale --dry-run once=2", 5, "app_once"),

@@ -14,7 +14,7 @@ use crate::hardware;
 pub(super) async fn stats(host: &HostService, r: w::StatsRequest) -> Result<w::StatsReply, Status> {
     let references = r.containers;
     let with_stopped = r.with_stopped && !references.is_empty();
-    let runtime = host.runtime.clone();
+    let (runtime, known) = (host.runtime.clone(), host.containers.clone());
     let named: Vec<ContainerInfo> = references
         .iter()
         .map(|r| host.find(r))
@@ -28,11 +28,13 @@ pub(super) async fn stats(host: &HostService, r: w::StatsRequest) -> Result<w::S
         };
         let containers = infos.into_iter().filter_map(|info| {
             let name = info.labels.get(NAME_LABEL).cloned().unwrap_or_default();
+            let compose_name = known.compose_name_of(&info.id);
             let id = shown_id(&info.id);
             if !matches!(info.state, ContainerState::Running { .. }) {
                 return with_stopped.then(|| w::ContainerStats {
                     name,
                     id,
+                    compose_name,
                     ..w::ContainerStats::default()
                 });
             }
@@ -40,6 +42,7 @@ pub(super) async fn stats(host: &HostService, r: w::StatsRequest) -> Result<w::S
             Some(w::ContainerStats {
                 name,
                 id,
+                compose_name,
                 cpu_ns: used.cpu_ns,
                 memory_bytes: used.memory,
                 memory_limit_bytes: if used.memory_limit == 0 {

@@ -238,6 +238,10 @@ fn columns(several: bool) -> &'static [(&'static str, &'static str)] {
     if several { &ALL } else { &ALL[..8] }
 }
 
+fn shown_name(stats: &ContainerStats) -> &str {
+    stats.compose_name.as_deref().unwrap_or(&stats.name)
+}
+
 /// Returns a row for each container that is in both samples, sorted by node and name.
 fn rows(before: &Sample, now: &Sample, no_trunc: bool) -> Vec<Value> {
     let mut rows = Vec::new();
@@ -245,7 +249,7 @@ fn rows(before: &Sample, now: &Sample, no_trunc: bool) -> Vec<Value> {
         let Some(old) = before.get(node) else { continue };
         let wall_ns = reply.read_at_ns.saturating_sub(old.read_at_ns).max(1);
         let mut list: Vec<&ContainerStats> = reply.containers.iter().collect();
-        list.sort_by(|a, b| (&a.name, &a.id).cmp(&(&b.name, &b.id)));
+        list.sort_by(|a, b| (shown_name(a), &a.id).cmp(&(shown_name(b), &b.id)));
         for stats in list {
             if let Some(then) = old.containers.iter().find(|o| o.id == stats.id) {
                 rows.push(row(then, stats, wall_ns, &node.1, no_trunc));
@@ -267,7 +271,7 @@ fn row(then: &ContainerStats, now: &ContainerStats, wall_ns: u64, node: &str, no
         _ => "--".into(),
     };
     json!({
-        "Container": now.id, "ID": now.id, "Shown": render::short(&now.id, no_trunc), "Name": now.name,
+        "Container": now.id, "ID": now.id, "Shown": render::short(&now.id, no_trunc), "Name": shown_name(now),
         "CPUPerc": format!("{cpu:.2}%"), "MemPerc": format!("{memory:.2}%"),
         "MemUsage": format!("{} / {}", binary(now.memory_bytes), binary(now.memory_limit_bytes)),
         "NetIO": format!("{} / {}", decimal(now.received_bytes), decimal(now.sent_bytes)),
@@ -282,7 +286,8 @@ mod tests {
     fn stats(cpu_ns: u64) -> ContainerStats {
         ContainerStats {
             id: "0123456789abcdef".into(),
-            name: "web.1.x".into(),
+            name: "shop_web.1.x".into(),
+            compose_name: Some("shop-web-1".into()),
             cpu_ns,
             memory_bytes: 64 << 20,
             memory_limit_bytes: 256 << 20,
@@ -312,6 +317,7 @@ mod tests {
             ("NetIO", "1.5kB / 2MB"),
             ("BlockIO", "0B / 4.1kB"),
             ("PIDs", "3"),
+            ("Name", "shop-web-1"),
             ("Node", "h1"),
         ] {
             assert_eq!(row[field], wanted, "{field}");

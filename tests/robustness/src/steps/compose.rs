@@ -198,7 +198,7 @@ fn scale(turn: &Turn) -> Outcome {
 /// The command lasts as long as a server on any node, whose usage and end show as well.
 fn observe(turn: &Turn) -> Outcome {
     let waits = format!("timeout 30 rswarm compose {} app &", turn.variant);
-    let is_measured = "rswarm compose stats --no-stream app | grep notes_app";
+    let is_measured = "rswarm compose stats --no-stream app | grep 'notes[-_]app'";
     let quits = format!("curl -s -m 5 {}:8007/quit", turn.host.address());
     let has_event = "rswarm compose events --since 1m --until 0s app | grep 'container die'";
     let observed = turn.insist(&format!(
@@ -301,11 +301,12 @@ fn write(turn: &Turn) -> Outcome {
 fn read(turn: &Turn) -> Outcome {
     // The words of a command, a text, and the number of lines that have it.
     for (words, text, count) in [
-        ("ps front", "notes_front", 2),
+        // Older releases print the names of tasks.
+        ("ps front | grep '^notes[-_]front'", "front", 2),
         ("top front", "serve notes_front", 2),
         ("logs store | tail -n 1", "listening", 1),
         ("port store 8080", ":8006", 1),
-        ("images store", STORE, 1),
+        ("images store | grep '^notes[-_]store'", "store", 1),
         ("config --services", "migrate", 1),
         ("ls", "notes", 1),
         ("version", "compose version", 1),

@@ -9,6 +9,7 @@ use client::stack::{
     ProjectOptions, ProjectOutline,
 };
 use model::access::{Rights, Role};
+use model::compose_names::ProjectContainer;
 use model::object::{Service, SlotKey, Task};
 use model::spec::{Companion, Labels, ServiceSpec};
 use proto::control::RemovedProject;
@@ -45,7 +46,18 @@ impl Member {
         let first = is_asked(&self.key).then(|| (task.name(), task.clone()));
         let joined = task.spec.joined_services().filter(|own| is_asked(&own.name));
         let views = joined.map(|own| (joined_name(task, own), task.view_of(&own.name)));
-        first.into_iter().chain(views).collect()
+        let all = first.into_iter().chain(views);
+        all.map(|(short, view)| (self.name_in_ps(&view).unwrap_or(short), view))
+            .collect()
+    }
+
+    /// The name that its node shows for a container. The managers know it also while the node is silent.
+    fn name_in_ps(&self, view: &Task) -> Option<String> {
+        ProjectContainer::of_service(&self.service.spec)
+            .into_iter()
+            .find(|own| own.companion == view.viewed_name())
+            .and_then(|own| own.name(view.slot).or(own.given_name.map(str::to_owned)))
+            .or_else(|| view.has_started().then(|| view.runtime_name()))
     }
 
     /// Returns one task of each slot, or of the slot `index`: the running one, or else the newest.

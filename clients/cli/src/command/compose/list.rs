@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use client::time;
 use futures::{StreamExt, stream};
-use model::compose_names::ProjectContainer;
 use model::object::{Service, Task};
 use model::spec::{ImageRef, PortSpec, PublishMode, STACK_LABEL};
 use model::task_state::TaskState;
@@ -101,12 +100,7 @@ async fn row(
         ReplicaState::Unknown => found.state = "unknown".into(),
     }
     let ports = || published(&member.service, task);
-    // The managers know the name also while the node is silent.
-    let given = ProjectContainer::of_service(&member.service.spec)
-        .into_iter()
-        .find(|own| own.companion == task.viewed_name())
-        .and_then(|own| own.given_name);
-    (found.name, found.compose_name) = (given.map_or(name, str::to_owned), String::new());
+    (found.name, found.compose_name) = (name, String::new());
     found.ports = ports().map(proto::types::PortSpec::from).collect();
     let publishers = ports().map(|port| {
         let address = if port.host_ip.is_empty() { "0.0.0.0" } else { &port.host_ip };
