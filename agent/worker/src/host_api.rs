@@ -88,7 +88,7 @@ pub struct HostService {
     /// The kept logs of one stack could take all of `readers`.
     kept_readers: Arc<Semaphore>,
     ssh_connections: Arc<WaitingConnections>,
-    /// The way to the networks of the cluster, for a prune.
+    /// The way to the networks of the cluster.
     pub(crate) control: Arc<OnceLock<ControlService>>,
 }
 
@@ -293,7 +293,7 @@ impl Host for HostService {
         &self,
         request: Request<proto::types::NetworkSpec>,
     ) -> Result<Response<w::HostNetwork>, Status> {
-        networks::create(self, request.into_inner()).map(Response::new)
+        networks::create(self, request).await.map(Response::new)
     }
 
     async fn list_host_networks(

@@ -29,6 +29,7 @@ pub mod volumes;
 pub mod words;
 
 // Work that takes several calls.
+pub mod bridges;
 pub mod build_context;
 pub mod build_requests;
 pub mod container_states;

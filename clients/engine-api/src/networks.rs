@@ -174,6 +174,7 @@ async fn create(
     let wanted = client::spec::network(&body)?;
     let (id, warnings) = match wanted.driver.as_str() {
         "overlay" => {
+            client::bridges::check_name_is_free(&daemon, &wanted.name).await?;
             let reply = daemon.create(spec::Spec::Network((&wanted).into())).await?;
             (reply.id, reply.warnings)
         }

@@ -154,7 +154,19 @@ fn docker_renews_copies(bed: &Bed, socket: &Path, folder: &Path) -> Outcome {
     restart("204 No Content", "A=2")?;
 
     docker_connects_in_place(bed, socket)?;
+    one_name_is_one_network(bed, folder)?;
     node_renews_copies(bed, &folder.with_file_name("front"))
+}
+
+/// A project's container turns an unused bridge into a network of the cluster, and neither kind takes the name of the other.
+fn one_name_is_one_network(bed: &Bed, folder: &Path) -> Outcome {
+    let refused = |host, line: &str| contains(&typed(bed, host, folder, line, 1)?, "already exists");
+    bed.ok(1, "network create -d bridge side")?;
+    refused(1, "network create side")?;
+    bed.ok(1, "network connect side postgres")?;
+    refused(2, "network create -d bridge side")?;
+    bed.ok(1, "network disconnect side postgres")?;
+    refused(1, "network create -d bridge side")
 }
 
 /// The container on the other node has gained or lost its address when the answer comes, and keeps running.

@@ -255,10 +255,7 @@ impl HostContainers {
         let live = entry.live.lock().clone();
         let last: Vec<_> = live.addresses.iter().filter_map(|a| a.parse().ok()).collect();
         let addresses = launch::join(self, entry, &networks, &last).await?;
-        let changed = LiveNetwork {
-            addresses: addresses.iter().map(|a| a.address.to_string()).collect(),
-            ports: live.ports.clone(),
-        };
+        let changed = LiveNetwork::new(&addresses, live.ports.clone());
         self.write(&entry.id, NETWORK, &changed)?;
         *entry.live.lock() = changed;
         let ports: Vec<PortSpec> = live.ports.into_iter().filter_map(|p| p.try_into().ok()).collect();

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use agent_core::host_network::HostAddress;
+use agent_core::host_network::{FIRST_NUMBER, HostAddress};
 use agent_core::single::{Input, Record, Refusal};
 use model::TaskId;
 use parking_lot::Mutex;
@@ -24,6 +24,20 @@ pub(super) struct LiveNetwork {
     pub(super) addresses: Vec<String>,
     #[prost(message, repeated, tag = "2")]
     pub(super) ports: Vec<proto::types::PortSpec>,
+    /// The names of its networks that belong to the cluster. No bridge may take one, or the next start would join that.
+    #[prost(string, repeated, tag = "3")]
+    pub(super) cluster_networks: Vec<String>,
+}
+
+impl LiveNetwork {
+    pub(super) fn new(addresses: &[HostAddress], ports: Vec<proto::types::PortSpec>) -> Self {
+        let of_cluster = addresses.iter().filter(|a| a.network.vni < FIRST_NUMBER);
+        Self {
+            addresses: addresses.iter().map(|a| a.address.to_string()).collect(),
+            ports,
+            cluster_networks: of_cluster.map(|a| a.network.spec.name.clone()).collect(),
+        }
+    }
 }
 
 /// A container, as other parts of the agent see it.

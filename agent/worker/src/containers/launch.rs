@@ -172,10 +172,7 @@ async fn enter_network(
             let addresses = join(host, entry, &networks, &last).await?;
             host.events.memberships(&entry.id, "connect", &addresses);
             let ports = choose_ports(host, &config).await?;
-            let live = LiveNetwork {
-                addresses: addresses.iter().map(|a| a.address.to_string()).collect(),
-                ports: ports.iter().map(Into::into).collect(),
-            };
+            let live = LiveNetwork::new(&addresses, ports.iter().map(Into::into).collect());
             host.write(&entry.id, NETWORK, &live)?;
             *entry.live.lock() = live;
             return_to_shared_namespace(host, entry).await?;

@@ -260,6 +260,23 @@ impl HostContainers {
         fixed
     }
 
+    /// Whether a task or a container of this host, even a stopped one, has joined a network of the cluster with this name.
+    pub(crate) fn uses_cluster_network(&self, name: &str) -> bool {
+        let has_joined = |entry: &Arc<Entry>| {
+            let wanted = super::place::memberships(&entry.config());
+            wanted.iter().any(|own| own.name == name)
+                && entry.live.lock().cluster_networks.iter().any(|own| own == name)
+        };
+        self.cluster.named(name).is_some() || self.list().iter().any(has_joined)
+    }
+
+    /// The name that `ps` shows for the container of a project.
+    pub(crate) fn compose_name_of(&self, container: &str) -> Option<String> {
+        let task = self.last_known_task(container)?;
+        let own = ProjectContainer::of_view(&task)?;
+        compose_name(own, &task).filter(|_| self.stands_for_slot(&task, own.companion))
+    }
+
     /// Adds an event about a container, also about one that belongs to a task.
     pub(crate) fn report(&self, container: &str, action: &str, more: &[(&str, String)]) {
         if let Some(entry) = self.get(container) {

@@ -1,18 +1,24 @@
 //! Calls about the networks of this host, and about the networks of its containers.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use model::object::Network;
+use model::object::{Network, Object};
 use model::spec::NetworkSpec;
-use proto::control::Filter;
+use proto::control::control_client::ControlClient;
+use proto::control::{Filter, ListRequest};
 use proto::host as w;
+use proto::types::Kind;
 use select::networks::{name, without_record};
-use tonic::Status;
+use tonic::{Extensions, Request, Status};
 
 use super::HostService;
 use super::find::Named;
 use super::lifecycle::belongs_to_service;
 use crate::containers::{Entry, HostContainers, network_message};
+
+/// Longest wait for the managers before a host decides alone whether a name is free.
+const NAMES_LIMIT: Duration = Duration::from_secs(3);
 
 /// Describes a network with its members.
 fn with_members(containers: &HostContainers, network: &Network) -> w::HostNetwork {
@@ -39,8 +45,37 @@ fn with_members(containers: &HostContainers, network: &Network) -> w::HostNetwor
     }
 }
 
-pub(super) fn create(host: &HostService, spec: proto::types::NetworkSpec) -> Result<w::HostNetwork, Status> {
+/// Whether the cluster has a network with this name. Absent: this host is no manager, or none answers.
+async fn is_in_cluster(host: &HostService, caller: Extensions, name: &str) -> Option<bool> {
+    let message = ListRequest {
+        kind: Kind::Network.into(),
+        ..ListRequest::default()
+    };
+    let request = Request::from_parts(tonic::metadata::MetadataMap::new(), caller, message);
+    let mut control = ControlClient::new(host.control.get()?.clone());
+    let reply = tokio::time::timeout(NAMES_LIMIT, control.list(request)).await;
+    let mut objects = reply.ok()?.ok()?.into_inner().objects.into_iter();
+    Some(
+        objects.any(
+            |object| matches!(Object::try_from(object), Ok(Object::Network(own)) if own.spec.name == name),
+        ),
+    )
+}
+
+/// Creates a bridge. It must not hide a network of the cluster, because containers find their networks by name.
+pub(super) async fn create(
+    host: &HostService,
+    request: Request<proto::types::NetworkSpec>,
+) -> Result<w::HostNetwork, Status> {
+    let (_, caller, spec) = request.into_parts();
     let spec = NetworkSpec::try_from(spec).map_err(|e| Status::invalid_argument(e.to_string()))?;
+    let is_taken = is_in_cluster(host, caller, &spec.name).await;
+    if is_taken.unwrap_or_else(|| host.containers.uses_cluster_network(&spec.name)) {
+        return Err(Status::already_exists(format!(
+            "network with name {} already exists in the cluster, or a container of this host has joined it there: use it, or choose another name",
+            spec.name
+        )));
+    }
     let network = host.containers.networks.create(spec)?;
     host.containers.events.network(&network, "create", None);
     Ok(network_message(&network))

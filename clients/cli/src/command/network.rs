@@ -162,6 +162,7 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
             }
             network.ranges = addresses.ranges()?;
             ignored.extend(addresses.warnings());
+            client::bridges::check_name_is_free(client, &network.name).await?;
             let spec = Some(Spec {
                 spec: Some(spec::Spec::Network((&network).into())),
             });

@@ -11,6 +11,7 @@ use proto::host::{ChangeContainerReply, ConnectContainerRequest, UpdateContainer
 use tonic::{Code, Status};
 
 use super::{NamedService, POLL, START_LIMIT, runs, tasks_of};
+use crate::bridges;
 use crate::calls::Client;
 
 /// Most attempts to update a service that others change too.
@@ -66,18 +67,24 @@ impl NamedService {
         client: &Client<Status>,
         request: &ConnectContainerRequest,
     ) -> Result<Option<Vec<String>>, Status> {
+        if !self.chooses_networks(client).await? {
+            return Ok(None);
+        }
         let wire = request.network.clone().unwrap_or_default();
-        self.edit_networks(client, |task| {
-            if wire.gw_priority != 0 || !wire.driver_options.is_empty() || !request.links.is_empty() {
-                return Err(Status::invalid_argument(
-                    "the container of a project joins a network only with aliases and addresses: leave out the other options",
-                ));
-            }
-            let wanted = NetworkAttachment::try_from(wire.clone()).map_err(|error| Status::invalid_argument(error.to_string()))?;
-            join(&mut task.networks, wanted);
+        if wire.gw_priority != 0 || !wire.driver_options.is_empty() || !request.links.is_empty() {
+            return Err(Status::invalid_argument(
+                "the container of a project joins a network only with aliases and addresses: leave out the other options",
+            ));
+        }
+        let wanted =
+            NetworkAttachment::try_from(wire).map_err(|error| Status::invalid_argument(error.to_string()))?;
+        let mut warnings = Vec::from_iter(replace_bridge(client, &wanted.name).await?);
+        let edit = |task: &mut TaskSpec| {
+            join(&mut task.networks, wanted.clone());
             Ok(())
-        })
-        .await
+        };
+        warnings.extend(self.edit_networks(client, edit).await?);
+        Ok(Some(warnings))
     }
 
     /// Takes the service out of a network, and returns warnings. Absent: the request is for the host.
@@ -89,6 +96,9 @@ impl NamedService {
         client: &Client<Status>,
         network: &str,
     ) -> Result<Option<Vec<String>>, Status> {
+        if !self.chooses_networks(client).await? {
+            return Ok(None);
+        }
         let name = &self.service.spec.name;
         self.edit_networks(client, |task| match position(&task.networks, network) {
             None => Err(Status::failed_precondition(format!(
@@ -104,17 +114,30 @@ impl NamedService {
             }
         })
         .await
+        .map(Some)
+    }
+
+    /// Whether a change of the container's networks is one of its service.
+    async fn chooses_networks(&self, client: &Client<Status>) -> Result<bool, Status> {
+        self.check_one()?;
+        if !self.is_whole() || self.is_replaced() {
+            return Ok(false);
+        }
+        if client.cluster().await?.level < Level::RECONNECTS {
+            return Err(Status::failed_precondition(format!(
+                "E_LEVEL: the container of service {} needs feature level {} to join or leave a network: change the compose file, or upgrade all hosts and run `rswarm swarm update --level newest`",
+                self.service.spec.name,
+                Level::RECONNECTS
+            )));
+        }
+        Ok(true)
     }
 
     async fn edit_networks(
         &self,
         client: &Client<Status>,
         edit: impl Fn(&mut TaskSpec) -> Result<(), Status>,
-    ) -> Result<Option<Vec<String>>, Status> {
-        self.check_one()?;
-        if !self.is_whole() || self.is_replaced() || client.cluster().await?.level < Level::RECONNECTS {
-            return Ok(None);
-        }
+    ) -> Result<Vec<String>, Status> {
         let mut reply = self.edit(client, true, edit).await?;
         if reply.changed {
             if let Some(task) = self.tasks.iter().find(|task| runs(task) && task.is_live()) {
@@ -125,7 +148,7 @@ impl NamedService {
                 self.service.spec.name
             ));
         }
-        Ok(Some(reply.warnings))
+        Ok(reply.warnings)
     }
 
     /// Waits until the node has given a running task the networks of its service, or has started a successor.
@@ -186,6 +209,24 @@ impl NamedService {
             }
         }
     }
+}
+
+/// Replaces or refuses a bridge as `up` does, if only a bridge has this name. Returns a warning of the replacement.
+async fn replace_bridge(client: &Client<Status>, name: &str) -> Result<Option<String>, Status> {
+    let Some(bridge) = bridges::list(client).await.remove(name) else {
+        return Ok(None);
+    };
+    let of_cluster = client.networks(&[]).await?;
+    if of_cluster.iter().any(|network| network.spec.name == name) {
+        return Ok(None);
+    }
+    let Some(network) = bridge.replacement() else {
+        return Err(Status::failed_precondition(bridge.refusal()));
+    };
+    bridges::replace(client, &network).await?;
+    Ok(Some(format!(
+        "a network of the cluster has replaced the unused bridge {name}"
+    )))
 }
 
 /// Whether the node of a task shows it in exactly its networks. A caller who may not ask the node relies on the manager.

@@ -1,8 +1,9 @@
 //! Decides about an external network that `docker network create` has made without a driver. The managers do not know such a bridge.
 
-use model::spec::{HOST_NETWORK, NetworkSpec};
+use model::spec::NetworkSpec;
 
-use super::view::{ClusterView, Halt, HostBridge, ViewQuestion, need};
+use super::view::{ClusterView, Halt, ViewQuestion, need};
+use crate::bridges::PREDEFINED_NETWORKS;
 use crate::stack::frontend::StackError;
 
 /// Returns the bridges that become networks of the cluster, and refuses the others.
@@ -13,15 +14,12 @@ pub(super) fn bridges(
 ) -> Result<Vec<NetworkSpec>, Halt> {
     let mut replacements = Vec::new();
     for name in external {
-        if ![HOST_NETWORK, "bridge", "none"].contains(&name.as_str())
+        if !PREDEFINED_NETWORKS.contains(&name.as_str())
             && let Some(bridge) = need(view.host_networks.as_ref(), ViewQuestion::HostNetworks)?.get(name)
             && !need(view.networks.as_ref(), ViewQuestion::Networks)?.contains(name)
         {
-            let Some(spec) = replacement(bridge).filter(|_| may_replace) else {
-                return Err(StackError::Refused(format!(
-                    "the external network {name} is a bridge for the single containers of one host, and services need a network of the cluster: stop its containers, and replace it with `rswarm network rm {name} && rswarm network create --attachable {name}`"
-                ))
-                .into());
+            let Some(spec) = bridge.replacement().filter(|_| may_replace) else {
+                return Err(StackError::Refused(format!("the external {}", bridge.refusal())).into());
             };
             if !replacements.contains(&spec) {
                 replacements.push(spec);
@@ -31,20 +29,10 @@ pub(super) fn bridges(
     Ok(replacements)
 }
 
-/// Absent: a container or a setting of the bridge would be affected.
-fn replacement(bridge: &HostBridge) -> Option<NetworkSpec> {
-    let own = &bridge.spec;
-    let is_plain = own.options.is_empty() && own.subnets.is_empty();
-    (bridge.is_unused && is_plain).then(|| NetworkSpec {
-        driver: "overlay".into(),
-        attachable: true,
-        ..own.clone()
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::bridges::HostBridge;
 
     #[test]
     fn only_an_unused_plain_bridge_is_replaced() {

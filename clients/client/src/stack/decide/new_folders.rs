@@ -9,7 +9,7 @@ use model::object::Availability;
 use model::spec::{Mount, ServiceSpec, StackOrigin};
 
 use super::view::{ClusterView, FolderSurvey, Halt, ViewQuestion, need};
-use crate::stack::frontend::Messages;
+use crate::stack::frontend::{Messages, StackError};
 
 /// Asks the nodes for the paths that have no node yet. Ties a removed service in `earlier` to the node with its files, and proposes
 /// a node for each service whose paths the project's node lacks.
@@ -18,6 +18,7 @@ pub(super) fn propose_nodes(
     origin: &StackOrigin,
     converted: &mut Converted,
     earlier: &mut [Arc<ServiceSpec>],
+    start_empty: bool,
 ) -> Result<(), Halt> {
     let known = Vec::from_iter(earlier.iter().flat_map(|spec| spec.task.host_paths()));
     let removed = earlier.iter_mut().skip(view.deployed.len());
@@ -42,7 +43,7 @@ pub(super) fn propose_nodes(
     };
     let survey = need(view.new_folders.as_ref(), question)?;
     for old in untied {
-        let node = only_holder(survey, &old.task.host_paths());
+        let node = only_holder(survey, &old.task.host_paths(), start_empty)?;
         let constraints = &mut Arc::make_mut(old).task.placement.constraints;
         constraints.extend(node.map(|id| format!("node.id=={id}")));
     }
@@ -57,7 +58,7 @@ pub(super) fn propose_nodes(
         let node = if is_nowhere && paths.iter().any(|path| converted.missing_folders.contains(path)) {
             node_of_volumes(view, converted, &paths)?.or(here.map(|node| node.id))
         } else {
-            only_holder(survey, &paths)
+            only_holder(survey, &paths, start_empty)?
         };
         proposed.push((spec.name.clone(), node));
     }
@@ -65,15 +66,30 @@ pub(super) fn propose_nodes(
     Ok(())
 }
 
-/// The only node that has files at the `paths`, or else the only one that has any of them.
-fn only_holder(survey: &FolderSurvey, paths: &[String]) -> Option<NodeId> {
-    [&survey.with_data, &survey.present]
+/// The only node that has files at the `paths`, or else the only one that has any of them. Refuses an empty folder while a silent node
+/// may have its files: the service would start on it even without a tie.
+fn only_holder(survey: &FolderSurvey, paths: &[String], start_empty: bool) -> Result<Option<NodeId>, Halt> {
+    let empty = survey
+        .present
+        .iter()
+        .find(|(path, _)| paths.contains(path) && survey.with_data.iter().all(|(own, _)| own != path));
+    if let Some((path, _)) = empty
+        && !survey.silent.is_empty()
+        && !start_empty
+    {
+        return Err(StackError::Refused(format!(
+            "the folder {path} is empty on the nodes that answer, and its files may be on {:.200}, which cannot be asked: try again later, name the right node in deploy.placement.constraints, or add --start-empty",
+            survey.silent.join(", ")
+        ))
+        .into());
+    }
+    Ok([&survey.with_data, &survey.present]
         .into_iter()
         .find_map(|found| {
             let mut own = found.iter().filter(|(path, _)| paths.contains(path));
             let (_, first) = own.next()?;
             own.all(|(_, node)| node == first).then_some(*first)
-        })
+        }))
 }
 
 /// The node on which the users of new `paths` have run with their volumes, unless something else places one of them.
@@ -151,19 +167,24 @@ mod tests {
     #[test]
     fn a_folder_belongs_to_the_only_node_with_files_or_with_the_path() {
         let on = |nodes: Vec<u128>| Vec::from_iter(nodes.into_iter().map(|id| ("/d".to_owned(), NodeId(id))));
-        for (present, with_data, wanted) in [
-            (vec![2], vec![], Some(2)),
-            (vec![1, 2], vec![2], Some(2)),
-            (vec![1, 2], vec![1, 2], None),
-            (vec![], vec![], None),
+        for (present, with_data, wanted, needs_all_answers) in [
+            (vec![2], vec![], Some(2), true),
+            (vec![1, 2], vec![], None, true),
+            (vec![1, 2], vec![2], Some(2), false),
+            (vec![1, 2], vec![1, 2], None, false),
+            (vec![], vec![], None, false),
         ] {
-            let survey = FolderSurvey {
+            let mut survey = FolderSurvey {
                 present: on(present),
                 with_data: on(with_data),
                 ..FolderSurvey::default()
             };
-            assert_eq!(only_holder(&survey, &["/d".into()]), wanted.map(NodeId));
-            assert_eq!(only_holder(&survey, &["/other".into()]), None);
+            let (paths, wanted) = (["/d".to_owned()], wanted.map(NodeId));
+            assert_eq!(only_holder(&survey, &paths, false).ok(), Some(wanted));
+            survey.silent.push("h3".into());
+            assert_eq!(only_holder(&survey, &paths, false).is_err(), needs_all_answers);
+            assert_eq!(only_holder(&survey, &paths, true).ok(), Some(wanted));
+            assert_eq!(only_holder(&survey, &["/other".into()], false).ok(), Some(None));
         }
     }
 }

@@ -5,20 +5,14 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use model::object::{Node, Service, Task};
-use model::spec::{NetworkSpec, ServiceSpec, StackSource};
+use model::spec::{ServiceSpec, StackSource};
 use model::{Level, NodeId, ServiceId};
 use proto::control::Info;
 use proto::host::{Container, Volume};
 
 use super::docker_data::DockerAnswer;
+use crate::bridges::HostBridge;
 use crate::stack::frontend::StackError;
-
-/// A network for the single containers of the called host.
-pub(crate) struct HostBridge {
-    pub spec: NetworkSpec,
-    /// Whether it is known that no container has it, not even a stopped one.
-    pub is_unused: bool,
-}
 
 /// What a deploy has read. A part never changes once it is there.
 #[derive(Default)]
@@ -167,6 +161,8 @@ pub(crate) struct FolderSurvey {
     pub with_data: Vec<(String, NodeId)>,
     /// Whether each node that is not away has answered.
     pub is_answered: bool,
+    /// The hosts that are away or gave no answer.
+    pub silent: Vec<String>,
     /// The paths that all nodes lack, and that no service has lost.
     pub new: BTreeSet<String>,
 }

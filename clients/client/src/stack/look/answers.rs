@@ -1,18 +1,16 @@
 //! Adds to a view what a decision asks for.
 
 use std::cell::Cell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use model::Level;
-use model::spec::NetworkSpec;
-use proto::host::{ListContainersRequest, ListHostNetworksRequest};
 
 use super::folder_facts::earlier_folder;
 use super::node_volumes::{cluster_volumes, node_volumes, wait_until_known};
 use super::takeover::{COMPARISON_LIMIT, ask_hosts, ask_own_sockets};
 use super::whole_copy::is_whole_copy;
 use crate::calls::{CallError, Client};
-use crate::stack::decide::view::{ClusterView, Halt, HostBridge, MountedFolder, ViewQuestion};
+use crate::stack::decide::view::{ClusterView, Halt, MountedFolder, ViewQuestion};
 use crate::stack::frontend::{Frontend, Messages, StackError};
 
 /// Shows the messages of a decision, apart from those that its last run has shown.
@@ -106,7 +104,7 @@ where
         ViewQuestion::ManagersKnowRestarts => {
             view.managers_know_restarts = Some(client.all_managers_know(Level::UNWRITTEN_RESTART).await?);
         }
-        ViewQuestion::HostNetworks => view.host_networks = Some(host_networks(client).await),
+        ViewQuestion::HostNetworks => view.host_networks = Some(crate::bridges::list(client).await),
         ViewQuestion::NodeVolumes => view.node_volumes = Some(node_volumes(client).await?),
         ViewQuestion::Compose(project) => view.compose = Some(ask_own_sockets(client, &project).await?),
         ViewQuestion::Docker {
@@ -150,27 +148,4 @@ where
         }
     }
     Ok(())
-}
-
-/// A user who may not see these networks gets none, and later the refusal of the manager.
-async fn host_networks<E: CallError>(client: &Client<E>) -> BTreeMap<String, HostBridge> {
-    let request = ListHostNetworksRequest::default();
-    let listed = client.host().list_host_networks(request).await;
-    let networks = listed
-        .map(|reply| reply.into_inner().networks)
-        .unwrap_or_default();
-    let request = ListContainersRequest {
-        all: true,
-        filters: Vec::new(),
-    };
-    let containers = client.host().list_containers(request).await;
-    let bridges = networks.into_iter().filter_map(|network| {
-        let is_unused = containers.as_ref().is_ok_and(|reply| {
-            let mut endpoints = reply.get_ref().containers.iter().flat_map(|own| &own.endpoints);
-            endpoints.all(|endpoint| endpoint.network != network.id)
-        });
-        let spec = NetworkSpec::try_from(network.spec?).ok()?;
-        Some((spec.name.clone(), HostBridge { spec, is_unused }))
-    });
-    bridges.collect()
 }

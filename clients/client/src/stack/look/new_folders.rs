@@ -1,5 +1,6 @@
 //! Tells a folder that never existed from one that is on another node, or on a disk that is not mounted.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
 use proto::host::MakeFoldersRequest;
@@ -18,7 +19,9 @@ pub(super) async fn find<E: CallError>(
     }
     let nodes = client.nodes(&[]).await?;
     let mut questions = Vec::new();
+    let mut silent = BTreeMap::new();
     for (node, _) in &nodes {
+        silent.insert(node.id, node.description.hostname.clone());
         if node.status.is_away() {
             continue;
         }
@@ -35,7 +38,6 @@ pub(super) async fn find<E: CallError>(
             )
         });
     }
-    let asks_all = questions.len() == nodes.len();
     let mut survey = FolderSurvey {
         is_answered: true,
         ..FolderSurvey::default()
@@ -45,6 +47,7 @@ pub(super) async fn find<E: CallError>(
             survey.is_answered = false;
             continue;
         };
+        silent.remove(&id);
         let reply = reply.into_inner();
         let present = paths.iter().filter(|path| !reply.missing.contains(path));
         survey.present.extend(present.map(|path| (path.clone(), id)));
@@ -52,7 +55,8 @@ pub(super) async fn find<E: CallError>(
             .with_data
             .extend(reply.with_data.into_iter().map(|path| (path, id)));
     }
-    if asks_all && survey.is_answered {
+    survey.silent.extend(silent.into_values());
+    if survey.silent.is_empty() {
         paths.retain(|path| {
             survey.present.iter().all(|(own, _)| own != path)
                 && !mounted

@@ -1,14 +1,13 @@
 //! Turns a decision into its request.
 
-use model::spec::{NetworkSpec, StackSpec};
+use model::spec::StackSpec;
 use proto::control::DeployStackRequest;
-use proto::control::spec::Spec;
-use proto::host::{HostNetworkRequest, MakeFoldersRequest};
-use proto::types::Kind;
+use proto::host::MakeFoldersRequest;
 
 use super::finished_builds::FinishedBuilds;
 use super::with_images::{Deploy, judge};
-use crate::calls::{CallError, Client};
+use crate::bridges;
+use crate::calls::Client;
 use crate::stack::decide::decision::DeployDecision;
 use crate::stack::decide::options::DeployOptions;
 use crate::stack::decide::view::ClusterView;
@@ -38,7 +37,7 @@ pub(crate) async fn make_request<F: Frontend>(
             converted.stack.networks.push(network);
         } else {
             frontend.note(&format!("Replacing {change}"));
-            replace_bridge(client, &network).await?;
+            bridges::replace(client, &network).await?;
         }
     }
     let deploy = Deploy {
@@ -65,8 +64,6 @@ pub(crate) async fn make_request<F: Frontend>(
         stack
             .services
             .extend(decision.only_scaled.iter().map(proto::types::ServiceSpec::from));
-        let merged = decision.only_scaled.iter().chain(&decision.settled);
-        stack.merged_services = merged.map(|spec| spec.name.clone()).collect();
         for spec in &decision.settled {
             stack.services.push(spec.into());
             request.keep_images.push(spec.name.clone());
@@ -98,18 +95,4 @@ pub(crate) async fn make_request<F: Frontend>(
         }
     }
     Ok(request)
-}
-
-/// The bridge goes last, so that a refusal leaves it. The host refuses if a container has started in it meanwhile.
-async fn replace_bridge<E: CallError>(client: &Client<E>, network: &NetworkSpec) -> Result<(), E> {
-    let made = client.create(Spec::Network(network.into())).await?;
-    let request = HostNetworkRequest {
-        network: network.name.clone(),
-    };
-    let removed = client.host().remove_host_network(request).await;
-    if let Err(status) = removed {
-        client.remove(Kind::Network, made.id, false).await?;
-        return Err(status.into());
-    }
-    Ok(())
 }
