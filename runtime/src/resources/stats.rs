@@ -129,9 +129,10 @@ pub(crate) fn read(plan: &CgroupPlan, pid: u32) -> Stats {
     let bounded = |n: u64| if n >= 1 << 62 { 0 } else { n };
     let interfaces = interfaces(&fs::read_to_string(format!("/proc/{pid}/net/dev")).unwrap_or_default());
     let sum = |count: fn(&InterfaceStats) -> u64| interfaces.iter().map(count).fold(0, u64::saturating_add);
+    // The container may run between two reads. So each part is read before its whole, which it then never exceeds.
     let common = Stats {
-        cpu_periods: part("cpu.stat", "nr_periods"),
         throttled_periods: part("cpu.stat", "nr_throttled"),
+        cpu_periods: part("cpu.stat", "nr_periods"),
         pids: read("pids.current").unwrap_or(0),
         pids_limit: read("pids.max").unwrap_or(0),
         network: (sum(|i| i.received_bytes), sum(|i| i.sent_bytes)),
@@ -144,7 +145,6 @@ pub(crate) fn read(plan: &CgroupPlan, pid: u32) -> Stats {
             part("memory.stat", "inactive_file"),
         );
         return Stats {
-            // The container may run between two reads. A part that is read first is never more than the whole.
             user_cpu_ns: part("cpu.stat", "user_usec").saturating_mul(1000),
             cpu_ns: part("cpu.stat", "usage_usec").saturating_mul(1000),
             throttled_ns: part("cpu.stat", "throttled_usec").saturating_mul(1000),
