@@ -369,7 +369,6 @@ fn without_status(object: Object, hooks: &[String], level: Level) -> Object {
             ..JobStatus::default()
         }),
         owner: service.owner.clone(),
-        manual_guards: service.manual_guards.clone(),
         spec: service.spec.clone(),
         ..Service::new(service.id, service.meta, ServiceSpec::default())
     }))
