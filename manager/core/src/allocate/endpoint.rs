@@ -99,10 +99,11 @@ fn holder<'a>(
         let each = || s.endpoint.ports.iter().any(|p| p.published == 0);
         (s.is_between_specs() || each()) && tasks.any(|t| t.host_ports.iter().any(|p| clash(s, p)))
     };
-    state
-        .services()
-        .filter(|s| s.id != id && !leaves_ports_to(state, s, spec))
-        .find(|s| s.endpoint.ports.iter().any(|p| clash(s, p)) || by_tasks(s))
+    let keeps = |s: &Service| s.id != id && !leaves_ports_to(state, s, spec);
+    port_rivals(state, spec, port)
+        .into_iter()
+        .find(|s| keeps(s))
+        .or_else(|| state.services().find(|s| by_tasks(s) && keeps(s)))
 }
 
 /// Whether two specs are those of a service and of its job of `compose run`, or of two such jobs.
@@ -118,9 +119,10 @@ fn are_related(one: &ServiceSpec, other: &ServiceSpec) -> bool {
 
 /// Whether `spec` may publish the ports of `holder`. At the lower level, only a service and its jobs take turns.
 fn leaves_ports_to(state: &State, holder: &Service, spec: &ServiceSpec) -> bool {
-    (holder.is_stopped || holder.is_ended_one_off())
-        && (state.level() >= Level::FREED_PORTS
-            || (state.level() >= Level::LENT_PORTS && are_related(&holder.spec, spec)))
+    let (level, has_ended) = (state.level(), holder.is_ended_one_off());
+    !holder.holds_ports(level)
+        || (has_ended && level >= Level::FREED_PORTS)
+        || ((holder.is_stopped || has_ended) && level >= Level::LENT_PORTS && are_related(&holder.spec, spec))
 }
 
 /// Whether nodes publish a port of a service. The tasks of a stopped one can finish their requests, unless the port is taken.
@@ -152,13 +154,7 @@ pub(crate) fn port_rivals<'a>(
 pub(crate) fn check_ports_free(state: &State, service: &Service) -> Result<(), EndpointError> {
     for port in &service.endpoint.ports {
         if let Some(user) = holder(state, &service.spec, service.id, port) {
-            return Err(EndpointError::Taken {
-                service: service.spec.name.clone(),
-                port: port.published,
-                protocol: port.protocol,
-                holder: user.spec.name.clone(),
-                way_out: "stop it first, or choose another port",
-            });
+            return Err(taken(&service.spec, port, user, true));
         }
         if port.mode == PublishMode::Ingress
             && !service.holds_ports(state.level())
@@ -181,16 +177,14 @@ pub(crate) fn check_ports_free(state: &State, service: &Service) -> Result<(), E
     Ok(())
 }
 
-fn taken(spec: &ServiceSpec, port: &PortSpec, holder: &Service) -> EndpointError {
+/// The error for a port that `holder` has. Only a service that `takes_turns` with it gets the advice to stop it.
+fn taken(spec: &ServiceSpec, port: &PortSpec, holder: &Service, takes_turns: bool) -> EndpointError {
     EndpointError::Taken {
         service: spec.name.clone(),
         port: port.published,
         protocol: port.protocol,
         holder: holder.spec.name.clone(),
-        way_out: match (
-            are_related(spec, &holder.spec),
-            holder.is_stopped || holder.is_ended_one_off(),
-        ) {
+        way_out: match (takes_turns, holder.is_stopped || holder.is_ended_one_off()) {
             (true, false) => "stop it first, or choose another port",
             (_, true) => "raise the feature level with `rswarm swarm update --level newest`",
             (false, false) => "choose another port",
@@ -277,7 +271,7 @@ pub(crate) fn endpoint(
     for port in &ports {
         check_not_of_cluster(state, spec, port)?;
         if holds_ports && let Some(holder) = holder(state, spec, id, port) {
-            return Err(taken(spec, port, holder));
+            return Err(taken(spec, port, holder, are_related(spec, &holder.spec)));
         }
     }
     for at in 0..ports.len() {
