@@ -56,14 +56,17 @@ impl HostBridge {
     }
 }
 
-/// The bridges that users have made, by name. A user who may not see them gets none.
-pub(crate) async fn list<E: CallError>(client: &Client<E>) -> BTreeMap<String, HostBridge> {
+/// The bridges with these names that users have made. A user who may not see them gets none.
+pub(crate) async fn list<E: CallError>(client: &Client<E>, names: &[String]) -> BTreeMap<String, HostBridge> {
     let request = ListHostNetworksRequest::default();
     let listed = client.host().list_host_networks(request).await;
     let mut networks = listed
         .map(|reply| reply.into_inner().networks)
         .unwrap_or_default();
-    networks.retain(|network| !PREDEFINED_NETWORKS.contains(&select::networks::name(network)));
+    networks.retain(|network| {
+        let name = select::networks::name(network);
+        !PREDEFINED_NETWORKS.contains(&name) && names.iter().any(|wanted| wanted == name)
+    });
     if networks.is_empty() {
         return BTreeMap::new();
     }
@@ -88,7 +91,7 @@ pub(crate) async fn list<E: CallError>(client: &Client<E>) -> BTreeMap<String, H
 /// # Errors
 /// A bridge of the called host has this name.
 pub async fn check_name_is_free<E: CallError>(client: &Client<E>, name: &str) -> Result<(), E> {
-    if list(client).await.contains_key(name) {
+    if list(client, &[name.to_owned()]).await.contains_key(name) {
         return Err(Status::already_exists(format!(
             "network with name {name} already exists as a bridge of this host: choose another name, or run `rswarm network rm {name}` first"
         ))

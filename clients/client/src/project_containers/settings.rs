@@ -213,7 +213,7 @@ impl NamedService {
 
 /// Replaces or refuses a bridge as `up` does, if only a bridge has this name. Returns a warning of the replacement.
 async fn replace_bridge(client: &Client<Status>, name: &str) -> Result<Option<String>, Status> {
-    let Some(bridge) = bridges::list(client).await.remove(name) else {
+    let Some(bridge) = bridges::list(client, &[name.to_owned()]).await.remove(name) else {
         return Ok(None);
     };
     let of_cluster = client.networks(&[]).await?;

@@ -14,8 +14,9 @@ pub(super) fn bridges(
 ) -> Result<Vec<NetworkSpec>, Halt> {
     let mut replacements = Vec::new();
     for name in external {
+        let question = ViewQuestion::HostNetworks(external.to_vec());
         if !PREDEFINED_NETWORKS.contains(&name.as_str())
-            && let Some(bridge) = need(view.host_networks.as_ref(), ViewQuestion::HostNetworks)?.get(name)
+            && let Some(bridge) = need(view.host_networks.as_ref(), question)?.get(name)
             && !need(view.networks.as_ref(), ViewQuestion::Networks)?.contains(name)
         {
             let Some(spec) = bridge.replacement().filter(|_| may_replace) else {

@@ -64,8 +64,8 @@ pub(crate) enum ViewQuestion {
     ManagersKnowRestarts,
 
     // For the nodes.
-    /// The networks for the single containers of the called host.
-    HostNetworks,
+    /// Which of these networks are bridges for the single containers of the called host.
+    HostNetworks(Vec<String>),
     NodeVolumes,
     /// Which nodes have these `paths`, and which of them no service has lost: neither a deployed one, nor one with the `earlier` paths.
     NewFolders {

@@ -104,7 +104,9 @@ where
         ViewQuestion::ManagersKnowRestarts => {
             view.managers_know_restarts = Some(client.all_managers_know(Level::UNWRITTEN_RESTART).await?);
         }
-        ViewQuestion::HostNetworks => view.host_networks = Some(crate::bridges::list(client).await),
+        ViewQuestion::HostNetworks(names) => {
+            view.host_networks = Some(crate::bridges::list(client, &names).await);
+        }
         ViewQuestion::NodeVolumes => view.node_volumes = Some(node_volumes(client).await?),
         ViewQuestion::Compose(project) => view.compose = Some(ask_own_sockets(client, &project).await?),
         ViewQuestion::Docker {
