@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use model::access::{Rights, Role};
 use model::assignment::{NeededPorts, ServiceAccess};
 use model::object::{Availability, ContainerStatus, Object, Task};
 use model::spec::{
@@ -1217,6 +1218,8 @@ fn the_rollback_of_a_service_keeps_recorded_guards() {
             sim.update(|s| s.routes = routes(closed));
             if !is_automatic {
                 let back = admit::rollback_service(&sim.state, "web", None, None, sim.now);
+                let (txn, operator) = (&back.as_ref().unwrap().txn, Rights::everywhere(Role::Operate));
+                crate::access::check_write(&sim.state, txn, &operator, Role::Operate).unwrap();
                 assert!(
                     sim.admit(back)
                         .warnings
