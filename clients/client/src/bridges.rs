@@ -100,8 +100,42 @@ pub async fn check_name_is_free<E: CallError>(client: &Client<E>, name: &str) ->
     Ok(())
 }
 
+/// The way back for a command that fails after it has replaced a bridge.
+pub(crate) struct ReplacedBridge {
+    client: Client<Status>,
+    /// ID of the network of the cluster.
+    successor: String,
+    spec: NetworkSpec,
+}
+
+impl ReplacedBridge {
+    /// Makes the bridge again, and returns a sentence with the outcome. The managers keep a successor that is in use.
+    pub(crate) async fn put_back(self) -> String {
+        let name = &self.spec.name;
+        let removed = self.client.remove(Kind::Network, self.successor, false).await;
+        if let Err(status) = removed {
+            return format!(
+                "A network of the cluster stays in place of the bridge {name}: {}",
+                status.message()
+            );
+        }
+        let spec = proto::types::NetworkSpec::from(&self.spec);
+        let made = self.client.host().create_host_network(spec).await;
+        match made {
+            Ok(_) => format!("The network {name} is a bridge again"),
+            Err(status) => format!(
+                "The bridge {name} is gone, so run `rswarm network create -d bridge {name}`: {}",
+                status.message()
+            ),
+        }
+    }
+}
+
 /// The bridge goes last, so that a refusal leaves it. The host refuses if a container has started in it meanwhile.
-pub(crate) async fn replace<E: CallError>(client: &Client<E>, network: &NetworkSpec) -> Result<(), E> {
+pub(crate) async fn replace<E: CallError>(
+    client: &Client<E>,
+    network: &NetworkSpec,
+) -> Result<ReplacedBridge, E> {
     let made = client.create(Spec::Network(network.into())).await?;
     let request = HostNetworkRequest {
         network: network.name.clone(),
@@ -111,7 +145,15 @@ pub(crate) async fn replace<E: CallError>(client: &Client<E>, network: &NetworkS
         client.remove(Kind::Network, made.id, false).await?;
         return Err(status.into());
     }
-    Ok(())
+    Ok(ReplacedBridge {
+        client: client.with_errors(),
+        successor: made.id,
+        spec: NetworkSpec {
+            driver: "bridge".into(),
+            attachable: false,
+            ..network.clone()
+        },
+    })
 }
 
 #[cfg(test)]

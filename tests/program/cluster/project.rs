@@ -426,6 +426,16 @@ pub(crate) fn serves_scripts(bed: &Bed) -> Outcome {
     let said = run("up -d --no-recreate --scale web=2", 0)?;
     contains(&said, "Removing service habits_old")?;
     contains(&said, "order: start-first")?;
+    let changed = HABITS.replace("web: *app", "web: {<<: *app, environment: [V=2]}");
+    fs::write(folder.join("compose.yaml"), changed)?;
+    contains(&run("up -d --no-recreate --scale web=3", 1)?, "would lack")?;
+    run("up -d --no-recreate --scale web=2", 0)?;
+
+    bed.ok(1, "network create -d bridge side")?;
+    let refused = "  lost: {image: 'lost:v1', pull_policy: never, networks: [side]}\nnetworks: {side: {external: true}}";
+    fs::write(folder.join("compose.yaml"), format!("{HABITS}{refused}"))?;
+    contains(&run("up -d lost", 1)?, "side is a bridge again")?;
+    contains(&bed.ok(1, "network inspect -f {{.Driver}} side")?, "bridge")?;
 
     let more = "  proxy: {<<: *app, volumes: ['./cert:/cert:ro']}\n  api: {<<: *app, env_file: api.env}";
     fs::write(folder.join("compose.yaml"), format!("{HABITS}{more}"))?;

@@ -215,7 +215,7 @@ impl HostContainers {
             if let Some(image) = &image {
                 container.mounts = self.mounts(&Described::of_task(&task), image);
             }
-            for (network, address) in &task.addresses {
+            for (network, address) in &self.tasks.network.accepted_addresses(&task) {
                 let known = self.cluster.get(*network);
                 let mut endpoint = w::Endpoint {
                     network: network.to_string(),

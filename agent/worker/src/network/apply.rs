@@ -20,7 +20,7 @@ use ipnet::IpNet;
 use model::assignment::AssignmentSet;
 use model::object::Task;
 use model::spec::Protocol;
-use model::{NodeId, TaskId};
+use model::{NetworkId, NodeId, TaskId};
 use net::{Applied, Dataplane, EndpointAddress, EndpointConfig, NetError, OpenPorts};
 use parking_lot::Mutex;
 use proto::identity::Keychain;
@@ -102,6 +102,8 @@ struct Inputs {
     needs_routes: BTreeSet<TaskId>,
     /// Tasks that have changed their networks → all addresses that their namespaces may still have.
     former: BTreeMap<TaskId, Vec<EndpointAddress>>,
+    /// Attached tasks whose change of networks the kernel has not accepted yet → their addresses before it.
+    accepted: BTreeMap<TaskId, Vec<(NetworkId, IpAddr)>>,
     /// Network paths to hosts that do not answer.
     avoided: AvoidedPaths,
     /// Increases with every change of the inputs.
@@ -267,12 +269,24 @@ impl TaskNetwork {
                 {
                     let had = endpoint(old, &inputs.set).addresses;
                     inputs.former.entry(task.id).or_default().extend(had);
+                    if inputs.attached.contains(&task.id) {
+                        inputs
+                            .accepted
+                            .entry(task.id)
+                            .or_insert_with(|| old.addresses.clone());
+                    }
                 }
             }
             inputs.set = set;
             inputs.serving.extend(serving);
             inputs.attached.extend(serving);
         });
+    }
+
+    /// The addresses of a task. A change counts once the kernel has accepted it, and `network connect` waits for that.
+    pub(crate) fn accepted_addresses(&self, task: &Task) -> Vec<(NetworkId, IpAddr)> {
+        let inputs = self.inputs.lock();
+        inputs.accepted.get(&task.id).unwrap_or(&task.addresses).clone()
     }
 
     /// Gives running tasks the addresses and routes of their present networks. The agent repeats a failed attempt later and
@@ -326,6 +340,7 @@ impl TaskNetwork {
             if let Some(task) = task.filter(|t| endpoint(t, set) == config) {
                 needs_routes.remove(&task.id);
                 former.remove(&task.id);
+                inputs.accepted.remove(&task.id);
             }
         }
     }
@@ -382,6 +397,7 @@ impl TaskNetwork {
     pub(crate) async fn detach(&self, task: TaskId) -> Result<(), NetError> {
         self.change(|inputs| {
             inputs.attached.remove(&task);
+            inputs.accepted.remove(&task);
             inputs.serving.remove(&task);
             inputs.host_network.remove(&task);
         });

@@ -1,5 +1,6 @@
 //! `stack`: deploys and lists the services of compose files.
 
+mod added_replicas;
 pub(super) mod apply;
 pub(super) mod args;
 mod atomic;

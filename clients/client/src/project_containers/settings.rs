@@ -11,7 +11,7 @@ use proto::host::{ChangeContainerReply, ConnectContainerRequest, UpdateContainer
 use tonic::{Code, Status};
 
 use super::{NamedService, POLL, START_LIMIT, runs, tasks_of};
-use crate::bridges;
+use crate::bridges::{self, ReplacedBridge};
 use crate::calls::Client;
 
 /// Most attempts to update a service that others change too.
@@ -78,13 +78,28 @@ impl NamedService {
         }
         let wanted =
             NetworkAttachment::try_from(wire).map_err(|error| Status::invalid_argument(error.to_string()))?;
-        let mut warnings = Vec::from_iter(replace_bridge(client, &wanted.name).await?);
+        let replaced = replace_bridge(client, &wanted.name).await?;
         let edit = |task: &mut TaskSpec| {
             join(&mut task.networks, wanted.clone());
             Ok(())
         };
-        warnings.extend(self.edit_networks(client, edit).await?);
-        Ok(Some(warnings))
+        match (self.edit_networks(client, edit).await, replaced) {
+            (result, None) => result.map(Some),
+            (Ok(mut warnings), Some(_)) => {
+                warnings.push(format!(
+                    "a network of the cluster has replaced the unused bridge {}",
+                    wanted.name
+                ));
+                Ok(Some(warnings))
+            }
+            (Err(status), Some(bridge)) => {
+                let outcome = bridge.put_back().await;
+                Err(Status::new(
+                    status.code(),
+                    format!("{}\n{outcome}", status.message()),
+                ))
+            }
+        }
     }
 
     /// Takes the service out of a network, and returns warnings. Absent: the request is for the host.
@@ -139,10 +154,11 @@ impl NamedService {
         edit: impl Fn(&mut TaskSpec) -> Result<(), Status>,
     ) -> Result<Vec<String>, Status> {
         let mut reply = self.edit(client, true, edit).await?;
+        // A repeated command changes nothing, but the first one may have had no effect yet.
+        if let Some(task) = self.tasks.iter().find(|task| runs(task) && task.is_live()) {
+            self.await_networks(client, task).await?;
+        }
         if reply.changed {
-            if let Some(task) = self.tasks.iter().find(|task| runs(task) && task.is_live()) {
-                self.await_networks(client, task).await?;
-            }
             reply.warnings.push(format!(
                 "service {} has these networks until the next deploy: write them into the compose file to keep them",
                 self.service.spec.name
@@ -166,7 +182,7 @@ impl NamedService {
             tokio::time::sleep(POLL).await;
         }
         Err(Status::deadline_exceeded(format!(
-            "the container of service {name} still waits for its networks: look at `rswarm service ps {name}` and `rswarm node ls`"
+            "the container of service {name} still waits for its networks: look at `rswarm service ps {name}`, `rswarm node ls` and the log of its node"
         )))
     }
 
@@ -211,8 +227,8 @@ impl NamedService {
     }
 }
 
-/// Replaces or refuses a bridge as `up` does, if only a bridge has this name. Returns a warning of the replacement.
-async fn replace_bridge(client: &Client<Status>, name: &str) -> Result<Option<String>, Status> {
+/// Replaces or refuses a bridge as `up` does, if only a bridge has this name.
+async fn replace_bridge(client: &Client<Status>, name: &str) -> Result<Option<ReplacedBridge>, Status> {
     let Some(bridge) = bridges::list(client, &[name.to_owned()]).await.remove(name) else {
         return Ok(None);
     };
@@ -223,10 +239,7 @@ async fn replace_bridge(client: &Client<Status>, name: &str) -> Result<Option<St
     let Some(network) = bridge.replacement() else {
         return Err(Status::failed_precondition(bridge.refusal()));
     };
-    bridges::replace(client, &network).await?;
-    Ok(Some(format!(
-        "a network of the cluster has replaced the unused bridge {name}"
-    )))
+    bridges::replace(client, &network).await.map(Some)
 }
 
 /// Whether the node of a task shows it in exactly its networks. A caller who may not ask the node relies on the manager.

@@ -5,6 +5,7 @@ use proto::control::DeployBasis;
 use super::frontend::{Messages, StackError};
 use super::load::machine::{DiskWithPipes, Machine};
 use super::send::finished_builds::FinishedBuilds;
+use crate::bridges::ReplacedBridge;
 use crate::calls::CallError;
 
 /// Maximum number of times that a deploy is prepared again.
@@ -18,6 +19,8 @@ pub struct DeployAttempts {
     basis: Option<DeployBasis>,
     disk: DiskWithPipes,
     pub(super) builds: FinishedBuilds,
+    /// They return if the deploy fails before it is admitted.
+    pub(super) bridges: Vec<ReplacedBridge>,
 }
 
 impl DeployAttempts {
@@ -35,6 +38,12 @@ impl DeployAttempts {
             let result = Box::pin(attempt(&mut attempts)).await;
             let may_repeat = attempts.basis.is_some() && attempts.repeats < REPEATS_MAX;
             if !(may_repeat && result.as_ref().is_err_and(E::is_stale)) {
+                if result.is_err() {
+                    for bridge in attempts.bridges {
+                        let outcome = bridge.put_back().await;
+                        out.note(&outcome);
+                    }
+                }
                 return result;
             }
             attempts.repeats += 1;
@@ -45,6 +54,7 @@ impl DeployAttempts {
     /// Records that the leader has admitted the request, so that no later error repeats it.
     pub fn note_admitted(&mut self) {
         self.basis = None;
+        self.bridges.clear();
     }
 
     /// As [`Machine::of_process`], but a pipe gives each attempt the same content.

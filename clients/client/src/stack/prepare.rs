@@ -16,6 +16,7 @@ use super::look::answers::until_decided;
 use super::look::facts;
 use super::look::removed::removed_services;
 use super::send::request::make_request;
+use crate::bridges;
 use crate::calls::Client;
 
 /// Does all that comes before the deploy of a project, and returns its request. Absent: a dry run found no cluster, and the deploy would
@@ -59,7 +60,20 @@ impl DeployAttempts {
         let decided = until_decided(client, frontend, &mut view, |view, out| {
             decide(project, &draft, options, view, out)
         });
-        let decision = decided.await?;
+        let mut decision = decided.await?;
+        for network in std::mem::take(&mut decision.bridges) {
+            let change = format!("the unused bridge {} with a network of the cluster", network.name);
+            if options.is_dry_run {
+                frontend.note(&format!("A deploy would replace {change}"));
+                // The managers plan nothing while an external network is missing.
+                let stack = &mut decision.converted.stack;
+                stack.external_networks.retain(|name| *name != network.name);
+                stack.networks.push(network);
+            } else {
+                frontend.note(&format!("Replacing {change}"));
+                self.bridges.push(bridges::replace(client, &network).await?);
+            }
+        }
         let mut request = make_request(
             client,
             frontend,

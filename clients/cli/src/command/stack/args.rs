@@ -313,15 +313,23 @@ impl ChangeArgs {
         };
         let (machine, terminal) = (attempts.machine()?, Terminal::new(mode.quiet));
         let found = FoundProject::find(&machine, &project, &terminal)?;
-        let mut project = found
+        let mut loaded = found
             .for_deploy(client, &terminal)
             .await?
             .load(self.prune, &terminal)?;
-        options.prune |= self.is_up && project.removes_orphans();
-        project.opens_routes.clone_from(&self.open_route);
-        let request = attempts
-            .prepare(client, &terminal, &mut project, &options)
+        options.prune |= self.is_up && loaded.removes_orphans();
+        loaded.opens_routes.clone_from(&self.open_route);
+        let request = attempts.prepare(client, &terminal, &mut loaded, &options).await?;
+        if let Some(sent) = request.as_ref().and_then(|request| request.stack.as_ref()) {
+            Box::pin(super::added_replicas::check(
+                client,
+                &sent.namespace,
+                &machine,
+                &project,
+                options,
+            ))
             .await?;
-        Ok((request, project.notes().to_owned()))
+        }
+        Ok((request, loaded.notes().to_owned()))
     }
 }

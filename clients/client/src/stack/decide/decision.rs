@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use deploy::Converted;
-use model::spec::{NetworkSpec, Reading, ServiceSpec, StackSource, StackSpec};
+use model::spec::{NetworkSpec, Reading, ServiceSpec, StackOrigin, StackSource, StackSpec};
 use model::{Level, NodeId};
 use proto::control::Info;
 
@@ -92,8 +92,10 @@ pub(crate) fn decide(
         )?;
     }
     manifest_gaps::check_names(view, out, project, &stack.services)?;
-    let bridges =
-        external_networks::bridges(view, &stack.external_networks, is_compose && !project.is_commit())?;
+    // The console sends the request of a dry run, which would leave the bridge beside its successor.
+    let may_replace =
+        is_compose && !project.is_commit() && !matches!(draft.source.origin, StackOrigin::Console);
+    let bridges = external_networks::bridges(view, &stack.external_networks, may_replace)?;
     levels::write_jobs(view, &mut stack.services)?;
     if is_compose {
         if let Some(text) = options.stop_timeout.and(levels::timeout_warning(&view.info)) {
@@ -156,7 +158,7 @@ fn select(
         .filter(|spec| selection::adds_replicas(stored, spec))
     {
         out.warn(&format!(
-            "the new replicas of service {} get its deployed image and settings, also if the files have changed. To update it without a gap, write `order: start-first` under deploy.update_config, and run `up` without --no-recreate",
+            "the new replicas of service {} get its deployed image and settings. To update it without a gap, write `order: start-first` under deploy.update_config, and run `up` without --no-recreate",
             spec.name
         ));
     }

@@ -6,7 +6,6 @@ use proto::host::MakeFoldersRequest;
 
 use super::finished_builds::FinishedBuilds;
 use super::with_images::{Deploy, judge};
-use crate::bridges;
 use crate::calls::Client;
 use crate::stack::decide::decision::DeployDecision;
 use crate::stack::decide::options::DeployOptions;
@@ -24,22 +23,7 @@ pub(crate) async fn make_request<F: Frontend>(
     strict: bool,
     finished: &mut FinishedBuilds,
 ) -> Result<DeployStackRequest, F::Error> {
-    let (mut converted, stored) = (decision.converted, view.stored());
-    for network in decision.bridges {
-        let change = format!("the unused bridge {} with a network of the cluster", network.name);
-        if options.is_dry_run {
-            frontend.note(&format!("A deploy would replace {change}"));
-            // The managers plan nothing while an external network is missing.
-            converted
-                .stack
-                .external_networks
-                .retain(|name| *name != network.name);
-            converted.stack.networks.push(network);
-        } else {
-            frontend.note(&format!("Replacing {change}"));
-            bridges::replace(client, &network).await?;
-        }
-    }
+    let (converted, stored) = (decision.converted, view.stored());
     let deploy = Deploy {
         image_mounts: &converted.image_mounts,
         removed: &view.removed,
