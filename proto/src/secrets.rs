@@ -287,7 +287,7 @@ classify! {
     types::Stack { id, meta, name, oldest, results, history: nothing, pruned, steps: nothing, passed_hooks, home, manual_files, manual_guards }
     types::Certificate {
         id, meta, name, issued: nothing, order: nothing, dns_value: nothing, method, failure: nothing, is_renewal_requested,
-        unused_since_ms, spares: nothing
+        unused_since_ms, spares: nothing, made_by
     }
     types::Issuers {
         id, meta, authority: nothing, acme: nothing, generation, account: nothing, spare_accounts: nothing, failure: nothing, paused_until_ms

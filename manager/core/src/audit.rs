@@ -140,6 +140,7 @@ fn weight(object: &Object, was: Option<&Object>, after: Option<&Object>, at: Tim
         | AccessEntry::Binding(_)
         | AccessEntry::Receiver(_)
         | AccessEntry::Follow(_)
+        | AccessEntry::Transient(_)
         | AccessEntry::Policy(_) => Weight::Main,
     }
 }

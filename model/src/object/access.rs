@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::notify::Receiver;
-use super::{Confidential, Follow, Meta};
+use super::{Confidential, Follow, Meta, Transient};
 use crate::access::Grant;
 use crate::policy::Policy;
 use crate::{AccessId, Timestamp};
@@ -40,11 +40,22 @@ pub enum AccessEntry {
     Receiver(Box<Receiver>),
     /// The rights that a user lends to the deploys of new commits or images.
     Follow(Box<Follow>),
+    /// The claim of a name for a stack that ends by itself. It gives the users of its parent their roles.
+    Transient(Transient),
     /// The secret from which the age identities of stacks are derived. A cluster has at most one such record.
     AgeSeed(Confidential),
 }
 
 impl AccessEntry {
+    /// The content, if it is that of a transient stack.
+    pub fn transient(&self) -> Option<&Transient> {
+        if let Self::Transient(transient) = self {
+            Some(transient)
+        } else {
+            None
+        }
+    }
+
     /// The content, if it is that of a following.
     pub fn follow(&self) -> Option<&Follow> {
         if let Self::Follow(follow) = self {
@@ -72,6 +83,7 @@ impl AccessEntry {
             Self::Provider(provider) => &provider.name,
             Self::Binding(_) | Self::Spent(_) | Self::AgeSeed(_) => "",
             Self::Follow(follow) => &follow.name,
+            Self::Transient(transient) => &transient.name,
             Self::Receiver(receiver) => &receiver.name,
             Self::Policy(policy) => &policy.stack,
         }

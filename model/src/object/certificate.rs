@@ -42,6 +42,8 @@ pub struct Certificate {
     pub is_renewal_requested: bool,
     /// Time since which no route has the name, by the wall clock.
     pub unused_since: Option<Timestamp>,
+    /// The [`birth`](super::Transient::birth) of the stack for which it was first made; 0: a lasting stack.
+    pub made_by: u64,
 }
 
 impl Certificate {

@@ -2,6 +2,7 @@
 //!
 //! A **version** is the full id of a commit, or an image as `NAME:TAG@DIGEST`.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::DeployRecord;
@@ -61,6 +62,12 @@ pub struct Follow {
     pub asked: u64,
     /// The value of `asked` at the start of the last poll that has a result.
     pub answered: u64,
+    /// The following whose list of branches has made this one.
+    pub parent: Option<String>,
+    /// The [`birth`](super::Transient::birth) of that branch's stack; 0 without a parent.
+    pub birth: u64,
+    /// Some of the matching branches that have no stack, each with the cause.
+    pub skipped: Labels,
 }
 
 /// A Compose project in a git repository, and the options of its `up`.
@@ -112,6 +119,10 @@ pub struct FollowedRepository {
     pub has_swarm_dialect: bool,
     /// Whether the leader takes the deploy of a commit back if it fails.
     pub is_atomic: bool,
+    /// A pattern with one `*`. Each branch that matches gets a stack of its own; empty: the stack itself is deployed.
+    pub branches: String,
+    /// Maximum number of these stacks; 0: [`CHILDREN_DEFAULT`](super::CHILDREN_DEFAULT).
+    pub max_branches: u32,
 }
 
 impl FollowedRepository {
@@ -167,9 +178,16 @@ pub enum FollowReport {
     },
     /// The first contact has shown these keys of the ssh server. The poll goes on.
     HostKeys(String),
+    /// The complete list of the server's branches, without `refs/heads/`.
+    Branches(BTreeSet<String>),
 }
 
 impl Follow {
+    /// Whether the polls only list branches, which have followings of their own.
+    pub fn has_branches(&self) -> bool {
+        self.repository.as_ref().is_some_and(|r| !r.branches.is_empty())
+    }
+
     /// Whether a result of the stack is that of the deployed version, or a later one.
     pub fn is_judged_by(&self, result: &DeployRecord) -> bool {
         self.deployed_at

@@ -30,6 +30,8 @@ pub enum FollowOption {
     NewSecrets,
     Dialect,
     Atomic,
+    Branches,
+    MaxBranches,
 }
 
 impl FollowOption {
@@ -56,6 +58,8 @@ impl FollowOption {
         ("new-secrets", Self::NewSecrets),
         ("dialect", Self::Dialect),
         ("atomic", Self::Atomic),
+        ("branches", Self::Branches),
+        ("max-branches", Self::MaxBranches),
     ];
 
     /// Finds an option by its name.
@@ -95,7 +99,11 @@ impl FollowChange {
                 .filter(|option| {
                     !matches!(
                         option,
-                        FollowOption::KnownHosts | FollowOption::Dialect | FollowOption::Atomic
+                        FollowOption::KnownHosts
+                            | FollowOption::Dialect
+                            | FollowOption::Atomic
+                            | FollowOption::Branches
+                            | FollowOption::MaxBranches
                     )
                 })
                 .collect(),
@@ -144,6 +152,8 @@ impl FollowChange {
             O::NewSecrets => keep(&mut new.new_secrets, &was.new_secrets),
             O::Dialect => keep(&mut new.has_swarm_dialect, &was.has_swarm_dialect),
             O::Atomic => keep(&mut new.is_atomic, &was.is_atomic),
+            O::Branches => keep(&mut new.branches, &was.branches),
+            O::MaxBranches => keep(&mut new.max_branches, &was.max_branches),
         });
         kept.collect()
     }

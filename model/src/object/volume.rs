@@ -20,6 +20,8 @@ pub struct Volume {
     pub owner: Option<VolumeOwner>,
     /// Whether an administrator has chosen the owner, so that the labels of the folders do not count.
     pub is_reassigned: bool,
+    /// The [`birth`](super::Transient::birth) of the stack that has made the volume, and whose end deletes it; 0: it lasts.
+    pub made_by: u64,
     /// Whether the name means one folder in the cluster, or one on each node.
     pub scope: VolumeScope,
     /// The node with the data; absent: the volume has the scope `node`, or no node was chosen yet.

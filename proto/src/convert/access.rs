@@ -26,7 +26,7 @@ checked_messages! {
     a: Actor, w::Actor { name, token, address };
     f: m::Follow, w::Follow {
         name, stack, repository, image, owner, host_keys, paused, deployed, failure, poll_error, asked, answered, builds, warnings,
-        specs, accepted, earlier, rejected, revision;
+        specs, accepted, earlier, rejected, revision, parent, birth, skipped;
         interval: interval_ns, deployed_at: deployed_at_ms
     };
 }
@@ -48,9 +48,16 @@ messages! {
     o: AuditedObject, w::AuditedObject { kind, name, stack, changes };
     r: m::FollowedRepository, w::FollowedRepository {
         url, reference, path, secret, webhook_secret, files, env_files, profiles, variables, prune, build, take_over, start_empty, allow_force_push,
-        values, set, skip, host, reach, keeps_secrets, new_secrets, has_swarm_dialect, is_atomic
+        values, set, skip, host, reach, keeps_secrets, new_secrets, has_swarm_dialect, is_atomic, branches, max_branches
     };
     f: m::FollowFailure, w::FollowFailure { version, cause, count, is_final, waits_for };
+    t: m::Transient, w::Transient { name, parent, birth; ending: ending_ms }
+        write {
+            branch: t.branch().unwrap_or_default().to_owned(),
+            expires_after_ns: t.expiry().map_or(0, |(after, _)| super::nanos(after)),
+            expires_at_ms: t.expiry().map_or(0, |(_, at)| at.0)
+        }
+        read { life: life_of(&t) };
 }
 
 enums! {
@@ -79,6 +86,17 @@ checked_values! {
     m::AccessEntry, Option<w::access::Entry>: |entry| Some(entry_to_wire(entry)), |entry, name| entry_of(need(entry, name)?);
 }
 
+fn life_of(transient: &w::Transient) -> m::TransientLife {
+    if transient.branch.is_empty() {
+        m::TransientLife::Expires {
+            after: std::time::Duration::from_nanos(transient.expires_after_ns),
+            at: model::Timestamp(transient.expires_at_ms),
+        }
+    } else {
+        m::TransientLife::Branch(transient.branch.clone())
+    }
+}
+
 fn entry_to_wire(entry: &m::AccessEntry) -> w::access::Entry {
     match entry {
         m::AccessEntry::Api(x) => w::access::Entry::Api(x.into()),
@@ -90,6 +108,7 @@ fn entry_to_wire(entry: &m::AccessEntry) -> w::access::Entry {
         m::AccessEntry::Spent(until) => w::access::Entry::SpentUntilMs(until.0),
         m::AccessEntry::Receiver(x) => w::access::Entry::Receiver((&**x).into()),
         m::AccessEntry::Follow(x) => w::access::Entry::Follow((&**x).into()),
+        m::AccessEntry::Transient(x) => w::access::Entry::Transient(x.into()),
         m::AccessEntry::AgeSeed(x) => w::access::Entry::AgeSeed(x.0.clone()),
     }
 }
@@ -105,6 +124,7 @@ fn entry_of(entry: w::access::Entry) -> Result<m::AccessEntry, WireError> {
         w::access::Entry::SpentUntilMs(until) => m::AccessEntry::Spent(model::Timestamp(until)),
         w::access::Entry::Receiver(x) => m::AccessEntry::Receiver(Box::new(x.try_into()?)),
         w::access::Entry::Follow(x) => m::AccessEntry::Follow(Box::new(x.try_into()?)),
+        w::access::Entry::Transient(x) => m::AccessEntry::Transient(x.into()),
         w::access::Entry::AgeSeed(x) => m::AccessEntry::AgeSeed(m::Confidential(x)),
     })
 }

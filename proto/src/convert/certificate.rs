@@ -6,7 +6,7 @@ use crate::types as w;
 
 checked_messages! {
     c: m::Certificate, w::Certificate {
-        id, meta, name, issued, spares, order, dns_value, method, failure, is_renewal_requested; unused_since: unused_since_ms
+        id, meta, name, issued, spares, order, dns_value, method, failure, is_renewal_requested, made_by; unused_since: unused_since_ms
     };
     i: m::Issuers, w::Issuers { id, meta, authority, acme, generation, account, spare_accounts, failure; paused_until: paused_until_ms };
 }

@@ -6,7 +6,7 @@ use model::spec::{NODE_VOLUMES_MAX, VolumeScope, check_name};
 use crate::types as w;
 
 checked_messages! {
-    v: m::Volume, w::Volume { id, meta, name, is_reassigned, scope, home, epoch, role, may_have_data; size: size_bytes }
+    v: m::Volume, w::Volume { id, meta, name, is_reassigned, made_by, scope, home, epoch, role, may_have_data; size: size_bytes }
         write { owner: v.owner.as_ref().map(ToString::to_string), upkeep: (v.upkeep != m::Upkeep::default()).then(|| (&v.upkeep).into()) }
         read {
             owner: v.owner.map(|text| super::parse(&text, "owner")).transpose()?,

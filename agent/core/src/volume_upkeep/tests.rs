@@ -57,6 +57,7 @@ fn node(home: NodeId) -> Node {
             name: name.into(),
             owner: None,
             is_reassigned: false,
+            made_by: 0,
             scope: VolumeScope::Cluster,
             home: Some(home),
             epoch: 2,

@@ -274,6 +274,17 @@ fn of_access(entry: &AccessEntry) -> Settings {
             ),
             ("owner", receiver.owner.name.clone()),
         ]),
+        AccessEntry::Transient(own) => named([
+            ("parent", own.parent.clone().unwrap_or_default()),
+            (
+                "expires",
+                own.expiry().map(|(_, at)| at.rfc3339()).unwrap_or_default(),
+            ),
+            (
+                "ending",
+                own.ending.map(model::Timestamp::rfc3339).unwrap_or_default(),
+            ),
+        ]),
         AccessEntry::Follow(follow) => {
             let repository = follow.repository.clone().unwrap_or_default();
             named([
@@ -281,6 +292,7 @@ fn of_access(entry: &AccessEntry) -> Settings {
                 ("interval", model::units::format_duration(follow.interval)),
                 ("owner", follow.owner.name.clone()),
                 ("secret", repository.secret),
+                ("branches", repository.branches),
                 ("webhook_secret", repository.webhook_secret),
                 ("variables", joined(&Vec::from_iter(repository.variables.keys()))),
                 ("paused", follow.paused.clone()),

@@ -80,6 +80,7 @@ const COMMANDS: &[(&str, &str)] = &[
     ("SteerFollow", "follow poll|pause|resume"),
     ("ListFollows", "follow ls"),
     ("AgeRecipient", "follow recipient"),
+    ("ClaimStack", "stack deploy --expires"),
     ("GetInfo", "info"),
     ("WhoAmI", "auth status"),
     ("ListClusterVolumes", "volume ls"),
@@ -254,6 +255,7 @@ pub(super) fn kind(object: &Object) -> &'static str {
     match &access.entry {
         AccessEntry::Api(_) | AccessEntry::AgeSeed(_) => "swarm",
         AccessEntry::Follow(_) => "following",
+        AccessEntry::Transient(_) => "stack",
         AccessEntry::Token(token) if token.kind == model::object::TokenKind::Invitation => "invitation",
         AccessEntry::Token(_) | AccessEntry::Spent(_) => "token",
         AccessEntry::Receiver(_) => "receiver",

@@ -293,6 +293,7 @@ impl CertificateEdit {
             failure: None,
             is_renewal_requested: false,
             unused_since: None,
+            made_by: 0,
         };
         Self {
             scratch: Scratch::new(state),

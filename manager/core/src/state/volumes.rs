@@ -42,6 +42,7 @@ pub(crate) fn blank(state: &State, name: String) -> Volume {
         name,
         owner: None,
         is_reassigned: false,
+        made_by: 0,
         scope: VolumeScope::Cluster,
         home: None,
         epoch,

@@ -146,6 +146,7 @@ fn shown(object: &Object) -> Option<types::Access> {
         | AccessEntry::Spent(_)
         | AccessEntry::Problem(_)
         | AccessEntry::Follow(_)
+        | AccessEntry::Transient(_)
         | AccessEntry::Receiver(_)
         | AccessEntry::AgeSeed(_) => {
             return None;

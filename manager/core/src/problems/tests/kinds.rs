@@ -152,6 +152,7 @@ fn refused_certificate(watch: &mut Watch) {
         }),
         is_renewal_requested: false,
         unused_since: None,
+        made_by: 0,
     })));
 }
 

@@ -107,6 +107,7 @@ async fn outcome(
         failure: None,
         is_renewal_requested: false,
         unused_since: None,
+        made_by: 0,
     };
     let acme = AcmeSettings {
         directory,
