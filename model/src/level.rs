@@ -159,6 +159,8 @@ impl Level {
     pub const CROWDED_MEMBERS: Self = Self(8);
     /// Lowest level with the problem `login_not_renewed`. An older manager would lose its kind.
     pub const FAILED_RENEWALS: Self = Self(8);
+    /// Lowest level with rotated tokens, and with the problems of tokens. An older leader would revoke only one secret of a token.
+    pub const TOKEN_ROTATION: Self = Self(8);
     /// Lowest level at which a seal can lie outside the disk of its volume. An older agent would not read it there.
     pub const SPARE_SEALS: Self = Self(8);
     /// An update that replaces tasks takes the newest image of a name that was sent without a digest.

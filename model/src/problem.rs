@@ -30,7 +30,7 @@ pub struct ClusterProblem {
 /// An object that suffers from a [`ClusterProblem`].
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct AffectedObject {
-    /// `node`, `manager`, `service`, `volume`, `stack`, `route`, `network`, `subnet` or `receiver`.
+    /// `node`, `manager`, `service`, `volume`, `stack`, `route`, `network`, `subnet`, `receiver`, `token` or `user`.
     pub kind: String,
     /// Name of the object.
     pub name: String,
@@ -250,6 +250,10 @@ kinds! {
     ProtectionIneffective = "protection_ineffective", 600;
     /// One node runs most members of a service, although other nodes could take some.
     MembersShareNode = "members_share_node", 600;
+    /// A token that is in use expires soon, or has just expired.
+    TokenExpires = "token_expires", 600;
+    /// A receiver or a following has the rights of a person who no longer logs in at the provider.
+    AuthorAbsent = "author_absent", 600;
     /// A receiver of notifications accepts none.
     ReceiverFails = "receiver_fails", 300;
 }
