@@ -9,6 +9,7 @@ mod health;
 mod job;
 mod names_and_slots;
 mod network;
+mod own_users;
 mod placement;
 mod route;
 mod route_claims;

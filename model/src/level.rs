@@ -205,6 +205,8 @@ impl Level {
     pub const MANUAL_GUARDS: Self = Self(8);
     /// Lowest level with stacks that end with their branch, or expire. An older manager could not read their records.
     pub const TRANSIENT_STACKS: Self = Self(8);
+    /// Lowest level at which tasks have user namespaces. An older agent would run them with the users of its host.
+    pub const OWN_USERS: Self = Self(8);
     /// The highest level that this build knows. The lower ones are released, and therefore closed.
     pub const OURS: Self = Self(8);
 

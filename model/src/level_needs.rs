@@ -308,6 +308,12 @@ fn task(spec: &ServiceSpec, needs: &mut LevelNeeds) {
         needs.add(Level::LOG_TLS, "a log driver with TLS", "send no line");
     }
     needs.add_if(
+        task.own_users,
+        Level::OWN_USERS,
+        "a user namespace",
+        "run its root as their own root",
+    );
+    needs.add_if(
         task.no_network,
         Level::PROJECTS,
         "the network none",
@@ -372,7 +378,7 @@ mod tests {
     #[test]
     fn a_client_finds_each_setting_that_a_release_would_lose() {
         type Row = (&'static str, fn(&mut ServiceSpec), Option<u32>);
-        let rows: [Row; 11] = [
+        let rows: [Row; 12] = [
             ("nothing", |_| {}, None),
             (
                 "a companion",
@@ -391,6 +397,7 @@ mod tests {
                 None,
             ),
             ("an option", |s| s.task.container.options.cpu_shares = 2, Some(5)),
+            ("a user namespace", |s| s.task.own_users = true, Some(8)),
             ("no network", |s| s.task.no_network = true, Some(5)),
             (
                 "no entrypoint",

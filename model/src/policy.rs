@@ -64,8 +64,10 @@ pub struct Policy {
     pub allowed: Vec<Allowance>,
     /// The bounds on the resources of the stack.
     pub quota: crate::quota::Quota,
-    /// Whether the policy would not exist without its quota.
+    /// Whether the policy would not exist without its quota and its demand for user namespaces.
     pub is_only_quota: bool,
+    /// Whether each deploy gives the services of the stack [user namespaces](crate::spec::TaskSpec::own_users).
+    pub demands_own_users: bool,
 }
 
 impl Policy {

@@ -178,7 +178,7 @@ classify! {
     types::Schedule { cron, timezone, concurrency, history, starting_deadline_ns }
     types::TaskSpec {
         container, resources, restart, placement, networks, log, force_update, stop_after_ns, priority, depends_on, host_network,
-        no_network, available_at_start, container_name, companions, share_processes
+        no_network, available_at_start, container_name, companions, share_processes, own_users
     }
     types::Companion { name, role, own_restart, container, resources }
     types::Dependency { service, condition, optional, restart }
@@ -237,7 +237,7 @@ classify! {
     types::ManagerStatus { leader, reachable, voter, address }
     types::NodeDescription {
         hostname, platform, nano_cpus, memory_bytes, engine_version, engine_labels, address, level, tunnel_key: identity, answers,
-        generic, ports_in_use, disk_is_short, volumes, volume_disk_bytes, ingress_addresses, routes
+        generic, ports_in_use, disk_is_short, volumes, volume_disk_bytes, ingress_addresses, routes, cannot_map_users
     }
     types::HostRoutes { subnets }
     types::PortsInUse { ports }

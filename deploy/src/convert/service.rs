@@ -71,6 +71,7 @@ pub(super) fn service<'a>(service: &'a ComposeService, stack: &mut StackContext<
             container_name: service.main_container.clone(),
             companions,
             share_processes: service.share_processes,
+            own_users: service.own_users,
             restart: job::restart_policy(service, &mode, stack.acts_as_compose()),
             placement: placement::placement(service, stack),
             networks: network::attachments(service, stack),

@@ -116,14 +116,12 @@ keys!(
             "a deploy does not show the logs of services that run",
         ),
         _develop: unneeded(DEVELOP.shape, "only `docker compose watch` reads it"),
-        _userns_mode: unneeded(
-            Shape::Only(
-                &["host"],
-                "containers have the users of their node: write host, or remove the key",
-            ),
-            "containers have the users of their node",
-        )
-        .dropped_by_swarm(),
+        // It asks for protection, so Swarm's reading does not drop it as Docker does.
+        userns_mode: used(Shape::Only(
+            &["auto", "host"],
+            "write auto for a user namespace, or host for the users of the node"
+        ))
+        .in_swarm(SwarmRule::Lenient),
         _runtime: unneeded(
             Shape::Only(
                 &["runc"],

@@ -90,6 +90,7 @@ pub(super) fn service_within(spec: &ServiceSpec, bytes_max: usize) -> Vec<SpecPr
         resources(own, out);
     });
     companion::check(&spec.task, out);
+    super::own_users::check(spec, out);
     out.note(SpecPart::Update, update("update", &spec.update));
     out.note(SpecPart::Rollback, update("rollback", &spec.rollback));
     if spec.rollback.failure_action == FailureAction::Rollback {

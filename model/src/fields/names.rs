@@ -118,7 +118,8 @@ structs! {
     }
     TaskSpec {
         container: "", resources, restart: "restart_policy", placement, networks, host_network, no_network, available_at_start,
-        log: "logging", force_update: "forced_rollouts", on_disconnect, depends_on, priority, container_name: "main_container", companions, share_processes
+        log: "logging", force_update: "forced_rollouts", on_disconnect, depends_on, priority, container_name: "main_container", companions, share_processes,
+        own_users: "user_namespace"
     }
     ContainerSpec {
         image, command: "entrypoint", no_entrypoint, args: "command", env: "environment" with variables, hostname, dir: "working_dir",

@@ -121,6 +121,8 @@ pub struct NodeDescription {
     pub ports_in_use: BTreeSet<PortInUse>,
     /// Whether the disk of the host with images and containers is nearly full, or takes no writes.
     pub disk_is_short: bool,
+    /// Whether the host has failed the trial of a [user namespace](crate::spec::TaskSpec::own_users).
+    pub cannot_map_users: bool,
     /// The named volumes that the node has, other than those whose home the node is known to be. At most
     /// [`NODE_VOLUMES_MAX`](crate::spec::NODE_VOLUMES_MAX).
     pub volumes: NodeVolumes,

@@ -229,6 +229,8 @@ pub struct TaskSpec {
     pub companions: Vec<Companion>,
     /// Whether the containers of the task see each other's processes.
     pub share_processes: bool,
+    /// Whether the containers of the task share a user namespace, whose root is no root of the node: `userns_mode: auto`.
+    pub own_users: bool,
     /// Whether and when a new task replaces an ended one.
     pub restart: RestartPolicy,
     /// The rules by which the scheduler chooses the node of the task.

@@ -43,7 +43,7 @@ messages! {
     };
     s: m::Subject, w::Subject { provider, id };
     p: m::IdProvider, w::IdProvider { name, url, client_id, client_secret, audience, scopes, roots };
-    p: Policy, w::Policy { stack, is_enforced, allowed, quota, is_only_quota };
+    p: Policy, w::Policy { stack, is_enforced, allowed, quota, is_only_quota, demands_own_users };
     a: Allowance, w::Allowance { setting, value };
     o: AuditedObject, w::AuditedObject { kind, name, stack, changes };
     r: m::FollowedRepository, w::FollowedRepository {

@@ -121,7 +121,7 @@ messages! {
     d: m::Drain, w::NodeDrain { order; deadline: deadline_ns, deadline_at: deadline_at_ms };
 
     d: m::NodeDescription, w::NodeDescription {
-        hostname, platform, engine_version, engine_labels, address, level, tunnel_key, answers, generic, disk_is_short;
+        hostname, platform, engine_version, engine_labels, address, level, tunnel_key, answers, generic, disk_is_short, cannot_map_users;
         cpus: nano_cpus, memory: memory_bytes, volume_disk: volume_disk_bytes
     }
     write {

@@ -35,7 +35,7 @@ checked_messages! {
 
     t: m::TaskSpec, w::TaskSpec {
         container, resources, restart, placement, networks, log, force_update, priority, host_network, no_network,
-        available_at_start, depends_on, container_name, companions, share_processes;
+        available_at_start, depends_on, container_name, companions, share_processes, own_users;
         on_disconnect: stop_after_ns
     };
 

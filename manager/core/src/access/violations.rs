@@ -433,6 +433,8 @@ impl<'a> Inspection<'a> {
             container_name: _,
             // The containers can then use each other's rights, and the policy judges them together.
             share_processes: _,
+            // It replaces no exception: a mapped bind still writes as root.
+            own_users: _,
             restart: _,
             placement,
             networks,

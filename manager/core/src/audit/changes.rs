@@ -14,7 +14,7 @@ const PUBLIC: &str = "image replicas mode max_concurrent user group_add working_
     force_update on_disconnect depends_on networks host_network no_network endpoint_mode ports routes allow_from dns extra_hosts \
     volumes secrets configs cap_add cap_drop no_new_privileges ulimits sysctls oom_score_adj privileged devices \
     device_cgroup_rules pid ipc uts_of_host cgroups_of_host apparmor unmasked role main_container share_processes \
-    expand_variables fs_group non_root create_subpaths open_new_volumes primary_group \
+    expand_variables fs_group non_root create_subpaths open_new_volumes primary_group user_namespace \
     internal attachable ingress ipv6 subnets gateways ranges template";
 /// Further paths whose values a record shows.
 const PUBLIC_PATHS: [&str; 2] = ["driver", "logging.driver"];

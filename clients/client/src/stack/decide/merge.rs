@@ -44,7 +44,7 @@ structs! {
     fn task: TaskSpec {
         container: container, resources: resources, restart: restart, placement: placement, networks: attachments, host_network,
         no_network, available_at_start, log, force_update, on_disconnect, depends_on: dependencies, priority, container_name,
-        companions: companions, share_processes
+        companions: companions, share_processes, own_users
     }
     fn container: ContainerSpec {
         image, command, no_entrypoint, args, env: variables, hostname, dir, user, groups: words, tty, open_stdin, read_only, init,
