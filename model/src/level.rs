@@ -207,6 +207,8 @@ impl Level {
     pub const TRANSIENT_STACKS: Self = Self(8);
     /// Lowest level at which tasks have user namespaces. An older agent would run them with the users of its host.
     pub const OWN_USERS: Self = Self(8);
+    /// Lowest level with silences and reminders. An older manager could not read the first, and would lose the second.
+    pub const SILENCES: Self = Self(8);
     /// The highest level that this build knows. The lower ones are released, and therefore closed.
     pub const OURS: Self = Self(8);
 

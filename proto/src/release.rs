@@ -26,6 +26,8 @@ const LATER_CALLS: &[(&str, Level)] = &[
     ("/rswarm.control.Logins/", Level::ACCESS),
     ("/rswarm.control.Policies/", Level::ACCESS),
     ("/rswarm.control.Problems/", Level::PROBLEMS),
+    ("/rswarm.control.Receivers/AddSilences", Level::SILENCES),
+    ("/rswarm.control.Receivers/EndSilences", Level::SILENCES),
     ("/rswarm.control.Receivers/", Level::NOTIFY),
     ("/rswarm.control.Tokens/", Level::ACCESS),
     ("/rswarm.control.Usage/", Level::ACCESS),

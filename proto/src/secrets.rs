@@ -407,7 +407,7 @@ impl Classified for types::Access {
 
 classify! {
     control::ListProblemsReply { problems, restarts }
-    types::ClusterProblem { kind, subject, is_critical, summary, cause, since_ms, affected, omitted, command }
+    types::ClusterProblem { kind, subject, is_critical, summary, cause, since_ms, affected, omitted, command, silenced_for, silenced_until_ms }
     types::AffectedObject { kind, name, stack, is_critical, remedy }
     control::RecentRestarts { service, count, first_ms, last_ms }
     control::UsageHistoryReply { step_ms, first_ms, points, deploys, canaries }

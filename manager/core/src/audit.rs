@@ -139,6 +139,7 @@ fn weight(object: &Object, was: Option<&Object>, after: Option<&Object>, at: Tim
         | AccessEntry::Provider(_)
         | AccessEntry::Binding(_)
         | AccessEntry::Receiver(_)
+        | AccessEntry::Silence(_)
         | AccessEntry::Follow(_)
         | AccessEntry::Transient(_)
         | AccessEntry::Policy(_) => Weight::Main,

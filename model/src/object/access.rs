@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::notify::Receiver;
+use super::notify::{Receiver, Silence};
 use super::{Confidential, Follow, Meta, Transient};
 use crate::access::Grant;
 use crate::policy::Policy;
@@ -38,6 +38,8 @@ pub enum AccessEntry {
     Spent(Timestamp),
     /// The rights that a user lends to notifications.
     Receiver(Box<Receiver>),
+    /// A time without notifications about one object.
+    Silence(Silence),
     /// The rights that a user lends to the deploys of new commits or images.
     Follow(Box<Follow>),
     /// The claim of a name for a stack that ends by itself. It gives the users of its parent their roles.
@@ -74,6 +76,15 @@ impl AccessEntry {
         }
     }
 
+    /// The content, if it is that of a silence.
+    pub fn silence(&self) -> Option<&Silence> {
+        if let Self::Silence(silence) = self {
+            Some(silence)
+        } else {
+            None
+        }
+    }
+
     /// The name by which users know the record; empty for a binding and a mark.
     pub fn name(&self) -> &str {
         match self {
@@ -85,6 +96,7 @@ impl AccessEntry {
             Self::Follow(follow) => &follow.name,
             Self::Transient(transient) => &transient.name,
             Self::Receiver(receiver) => &receiver.name,
+            Self::Silence(silence) => &silence.name,
             Self::Policy(policy) => &policy.stack,
         }
     }

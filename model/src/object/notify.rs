@@ -31,6 +31,8 @@ pub struct Receiver {
     pub wants_deploys: bool,
     /// Time between two calls that only show that the cluster lives. Such a receiver gets no other message.
     pub heartbeat: Option<Duration>,
+    /// Time after which the open problems are told again; absent: never.
+    pub remind: Option<Duration>,
     /// The user whose rights the receiver has. A user without a token is an administrator.
     pub owner: Actor,
     /// Why the last call has failed; empty: it has not.
@@ -92,6 +94,8 @@ pub struct NoticeOutbox {
     pub busy_until: Timestamp,
     /// When the receiver last accepted a message.
     pub told_at: Option<Timestamp>,
+    /// The beginning of the wait for the next reminder; absent: no problem needs one.
+    pub reminded_at: Option<Timestamp>,
 }
 
 /// One message to a [`Receiver`].
@@ -150,6 +154,8 @@ pub enum NoticeEvent {
     DeployFailed,
     /// A user tests the receiver.
     Test,
+    /// A problem is still open.
+    Reminder,
 }
 
 impl NoticeEvent {
@@ -161,6 +167,63 @@ impl NoticeEvent {
             Self::Deployed => "deployed",
             Self::DeployFailed => "deploy_failed",
             Self::Test => "test",
+            Self::Reminder => "reminder",
+        }
+    }
+}
+
+/// A time in which receivers get no beginnings and reminders about one object.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Silence {
+    /// The kind of the object.
+    pub kind: SilencedKind,
+    /// The exact name of the object.
+    pub name: String,
+    /// The stack to which the object belongs, or for which its name is reserved.
+    pub stack: Option<String>,
+    /// Whether the author was an administrator. Otherwise the silence mutes only the receivers of the stack's own users.
+    pub is_of_admin: bool,
+    /// The name of the author.
+    pub author: String,
+    /// The end, by the clock of the log.
+    pub until: Timestamp,
+}
+
+impl Silence {
+    /// The object as the commands take it, such as `node/h3`.
+    pub fn target(&self) -> String {
+        format!("{}/{}", self.kind.as_str(), self.name)
+    }
+}
+
+/// The kind of the object of a [`Silence`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum SilencedKind {
+    /// No object had the name. It stands for a later stack, service or volume, but for no node.
+    #[default]
+    Any,
+    /// A node, also as a manager.
+    Node,
+    /// A stack with all its objects.
+    Stack,
+    /// A service.
+    Service,
+    /// A volume.
+    Volume,
+}
+
+impl SilencedKind {
+    /// All kinds.
+    pub const ALL: [Self; 5] = [Self::Any, Self::Node, Self::Stack, Self::Service, Self::Volume];
+
+    /// The name on the command line.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Any => "any",
+            Self::Node => "node",
+            Self::Stack => "stack",
+            Self::Service => "service",
+            Self::Volume => "volume",
         }
     }
 }

@@ -2,7 +2,9 @@
 
 use model::access::Grant;
 use model::audit::{Actor, AuditRecord, AuditedObject};
-use model::notify::{Notice, NoticeEvent, NoticeOutbox, Notification, Receiver, ReceiverFormat};
+use model::notify::{
+    Notice, NoticeEvent, NoticeOutbox, Notification, Receiver, ReceiverFormat, Silence, SilencedKind,
+};
 use model::object as m;
 use model::policy::{Allowance, Policy};
 use model::problem::{AffectedObject, ClusterProblem, ProblemKind, Severity};
@@ -21,7 +23,7 @@ checked_messages! {
     r: AuditRecord, w::AuditRecord { actor, action, objects, refusal; at: at_ms };
     r: Receiver, w::Receiver {
         name, stack, format, address, login, roots, mail_from, mail_to, is_critical_only, wants_deploys, owner, failure, outbox;
-        heartbeat: heartbeat_ns, failing_since: failing_since_ms
+        heartbeat: heartbeat_ns, remind: remind_ns, failing_since: failing_since_ms
     };
     a: Actor, w::Actor { name, token, address };
     f: m::Follow, w::Follow {
@@ -32,10 +34,13 @@ checked_messages! {
 }
 
 messages! {
-    p: ClusterProblem, w::ClusterProblem { kind, subject, summary, cause, affected, omitted, command; severity: is_critical, since: since_ms };
+    p: ClusterProblem, w::ClusterProblem { kind, subject, summary, cause, affected, omitted, command; severity: is_critical, since: since_ms }
+        write { silenced_for: Vec::new(), silenced_until_ms: 0 };
+    s: Silence, w::Silence { kind, name, stack, is_of_admin, author; until: until_ms };
     o: AffectedObject, w::AffectedObject { kind, name, stack, remedy; severity: is_critical };
     o: NoticeOutbox, w::NoticeOutbox {
-        known, deploys, waiting, omitted, due; deploys_from: deploys_from_ms, busy_until: busy_until_ms, told_at: told_at_ms
+        known, deploys, waiting, omitted, due; deploys_from: deploys_from_ms, busy_until: busy_until_ms, told_at: told_at_ms,
+        reminded_at: reminded_at_ms
     };
     n: Notification, w::Notification { id, cluster, notices, omitted; at: at_ms };
     n: Notice, w::Notice {
@@ -62,7 +67,8 @@ messages! {
 
 enums! {
     ReceiverFormat, w::ReceiverFormat { Webhook: Webhook, Ntfy: Ntfy, Slack: Slack, Mail: Mail, Teams: Teams }
-    NoticeEvent, w::NoticeEvent { Began: Began, Ended: Ended, Deployed: Deployed, DeployFailed: DeployFailed, Test: Test }
+    NoticeEvent, w::NoticeEvent { Began: Began, Ended: Ended, Deployed: Deployed, DeployFailed: DeployFailed, Test: Test, Reminder: Reminder }
+    SilencedKind, w::SilencedKind { Any: Any, Node: Node, Stack: Stack, Service: Service, Volume: Volume }
     m::TokenKind, w::TokenKind {
         Invitation: Invitation, Created: Created, Session: Session, CommandLine: CommandLine, Pipeline: Pipeline, Certificate: Certificate
     }
@@ -107,6 +113,7 @@ fn entry_to_wire(entry: &m::AccessEntry) -> w::access::Entry {
         m::AccessEntry::Policy(x) => w::access::Entry::Policy(x.into()),
         m::AccessEntry::Spent(until) => w::access::Entry::SpentUntilMs(until.0),
         m::AccessEntry::Receiver(x) => w::access::Entry::Receiver((&**x).into()),
+        m::AccessEntry::Silence(x) => w::access::Entry::Silence(x.into()),
         m::AccessEntry::Follow(x) => w::access::Entry::Follow((&**x).into()),
         m::AccessEntry::Transient(x) => w::access::Entry::Transient(x.into()),
         m::AccessEntry::AgeSeed(x) => w::access::Entry::AgeSeed(x.0.clone()),
@@ -123,6 +130,7 @@ fn entry_of(entry: w::access::Entry) -> Result<m::AccessEntry, WireError> {
         w::access::Entry::Policy(x) => m::AccessEntry::Policy(x.into()),
         w::access::Entry::SpentUntilMs(until) => m::AccessEntry::Spent(model::Timestamp(until)),
         w::access::Entry::Receiver(x) => m::AccessEntry::Receiver(Box::new(x.try_into()?)),
+        w::access::Entry::Silence(x) => m::AccessEntry::Silence(x.into()),
         w::access::Entry::Follow(x) => m::AccessEntry::Follow(Box::new(x.try_into()?)),
         w::access::Entry::Transient(x) => m::AccessEntry::Transient(x.into()),
         w::access::Entry::AgeSeed(x) => m::AccessEntry::AgeSeed(m::Confidential(x)),

@@ -45,6 +45,7 @@ pub fn decide_as(
             matches!(access.entry, model::object::AccessEntry::Policy(_))
                 || (access.entry.follow()).is_some_and(|follow| sight.sees_stack(follow.stack.as_deref()))
                 || (access.entry.receiver()).is_some_and(|r| sight.sees_stack(r.stack.as_deref()))
+                || (access.entry.silence()).is_some_and(|s| sight.sees_stack(s.stack.as_deref()))
         }
         Object::Certificate(_) => require_for(state, rights, Role::Read, object).is_ok(),
         Object::Issuers(_) => true,

@@ -272,8 +272,18 @@ fn of_access(entry: &AccessEntry) -> Settings {
                     .map(model::units::format_duration)
                     .unwrap_or_default(),
             ),
+            (
+                "remind",
+                receiver
+                    .remind
+                    .map(model::units::format_duration)
+                    .unwrap_or_default(),
+            ),
             ("owner", receiver.owner.name.clone()),
         ]),
+        AccessEntry::Silence(silence) => {
+            named([("object", silence.target()), ("until", silence.until.rfc3339())])
+        }
         AccessEntry::Transient(own) => named([
             ("parent", own.parent.clone().unwrap_or_default()),
             (

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use imbl::OrdMap;
 use model::AccessId;
-use model::notify::Receiver;
+use model::notify::{Receiver, Silence};
 use model::object::{Access, AccessEntry, ApiSettings, Binding, Confidential, Follow, IdProvider, Token};
 use model::policy::Policy;
 use model::problem::{ClusterProblem, ProblemKind};
@@ -41,6 +41,7 @@ impl AccessTables {
             AccessEntry::Api(_)
             | AccessEntry::Provider(_)
             | AccessEntry::Receiver(_)
+            | AccessEntry::Silence(_)
             | AccessEntry::Binding(_)
             | AccessEntry::Follow(_)
             | AccessEntry::AgeSeed(_)
@@ -76,6 +77,15 @@ pub fn follow_id(is_service: bool, name: &str) -> AccessId {
 /// The id of the record of the receiver with this whole name.
 pub(crate) fn receiver_id(name: &str) -> AccessId {
     id_of("receiver", name)
+}
+
+/// The id of the record of a silence. The administrators have one for each object, and so have the users of its stack.
+pub(crate) fn silence_id(silence: &Silence) -> AccessId {
+    let team = silence.stack.as_deref().filter(|_| !silence.is_of_admin);
+    id_of(
+        "silence",
+        &format!("{} {}", team.unwrap_or_default(), silence.target()),
+    )
 }
 
 /// The id of the record with the policy of a stack.
@@ -189,6 +199,10 @@ impl State {
     /// All receivers of notifications.
     pub fn receivers(&self) -> impl Iterator<Item = &Receiver> {
         (self.access.others.values()).filter_map(|record| record.entry.receiver())
+    }
+    /// All silences, also those that have just ended.
+    pub fn silences(&self) -> impl Iterator<Item = &Silence> {
+        (self.access.others.values()).filter_map(|record| record.entry.silence())
     }
     /// Whether a following needs this secret for its repository or its webhooks.
     pub(crate) fn is_secret_of_follow(&self, name: &str) -> bool {

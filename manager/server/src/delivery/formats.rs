@@ -30,6 +30,8 @@ fn rank(notice: &Notice) -> (&'static str, u16) {
     match notice.event {
         NoticeEvent::Began if notice.is_critical => ("CRITICAL", 5),
         NoticeEvent::Began => ("WARNING", 3),
+        NoticeEvent::Reminder if notice.is_critical => ("STILL CRITICAL", 5),
+        NoticeEvent::Reminder => ("STILL OPEN", 3),
         NoticeEvent::DeployFailed => ("FAILED", 3),
         NoticeEvent::Test => ("TEST", 3),
         NoticeEvent::Ended => ("RESOLVED", 2),
@@ -105,7 +107,10 @@ fn body(message: &Notification, bytes_max: usize, escape: fn(&str) -> String) ->
 
 pub(super) fn webhook(message: &Notification) -> String {
     let notices = message.notices.iter().map(|notice| {
-        let is_problem = matches!(notice.event, NoticeEvent::Began | NoticeEvent::Ended);
+        let is_problem = matches!(
+            notice.event,
+            NoticeEvent::Began | NoticeEvent::Reminder | NoticeEvent::Ended
+        );
         let severity = if notice.is_critical { "critical" } else { "warning" };
         json!({
             "event": notice.event.as_str(),

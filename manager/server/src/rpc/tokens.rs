@@ -148,6 +148,7 @@ fn shown(object: &Object) -> Option<types::Access> {
         | AccessEntry::Follow(_)
         | AccessEntry::Transient(_)
         | AccessEntry::Receiver(_)
+        | AccessEntry::Silence(_)
         | AccessEntry::AgeSeed(_) => {
             return None;
         }
