@@ -209,6 +209,8 @@ impl Level {
     pub const OWN_USERS: Self = Self(8);
     /// Lowest level with silences and reminders. An older manager could not read the first, and would lose the second.
     pub const SILENCES: Self = Self(8);
+    /// Lowest level at which a command replaces the content of a secret or config. It needs the record of [`Self::MANUAL_FILES`].
+    pub const REPLACED_FILES: Self = Self(8);
     /// The highest level that this build knows. The lower ones are released, and therefore closed.
     pub const OURS: Self = Self(8);
 

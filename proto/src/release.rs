@@ -19,8 +19,13 @@ const LATER_CALLS: &[(&str, Level)] = &[
     ("/rswarm.control.Control/PlanStack", Level::PROJECTS),
     ("/rswarm.control.Control/RehomeVolume", Level::HOMES),
     ("/rswarm.control.Control/RenewCertificate", Level::ROUTES),
+    ("/rswarm.control.Control/ReplaceFile", Level::REPLACED_FILES),
     ("/rswarm.control.Control/RollbackStack", Level::PROJECTS),
     ("/rswarm.control.Control/StackHistory", Level::PROJECTS),
+    (
+        "/rswarm.control.Control/StoreRegistryLogin",
+        Level::REPLACED_FILES,
+    ),
     ("/rswarm.control.Control/UpdateAcme", Level::ROUTES),
     ("/rswarm.control.Follows/", Level::FOLLOW),
     ("/rswarm.control.Logins/", Level::ACCESS),
