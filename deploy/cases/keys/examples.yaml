@@ -185,6 +185,18 @@ services:
   b:
     ulimits: {nofile: {soft: few, hard: many}}
     devices: [{source: [a], target: [b], permissions: [r]}]
+--- # right: user namespaces
+services:
+  a: {image: x, userns_mode: auto}
+  b: {image: x, userns_mode: auto, network_mode: "service:a"}
+  c: {image: x, companions: [{name: own, image: x, userns_mode: host}]}
+  d: {image: x, userns_mode: host, network_mode: "service:c"}
+--- # refused: a user namespace for one container of a task
+services:
+  a: {image: x}
+  b: {image: x, userns_mode: auto, network_mode: "service:a"}
+--- # refused: a user namespace with a namespace of the host
+services: {a: {image: x, userns_mode: auto, uts: host}}
 --- # refused: security options
 services: {a: {image: x, security_opt: [unknown, "seccomp=missing.json", "seccomp=a.env"]}}
 --- # refused: namespaces of other containers

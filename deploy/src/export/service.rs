@@ -51,6 +51,7 @@ pub(super) fn service(spec: &ServiceSpec, key: &str, declarations: &mut Declarat
         .with("deploy", rollout::deploy(spec))
         .with("main_container", spec.task.container_name.as_str())
         .with("share_processes", spec.task.share_processes)
+        .maybe("userns_mode", spec.task.own_users.then_some("auto"))
         .with("companions", companions)
 }
 

@@ -96,6 +96,10 @@ pub(super) fn write<'a>(
     }
     spec.get("shareProcessNamespace")
         .flag_to(out, "share_processes", "true");
+    let host_users = spec.get("hostUsers");
+    if host_users.flag() == Some(false) {
+        out.put("userns_mode", host_users.at(), "auto");
+    }
     for sysctl in spec.get("securityContext").get("sysctls").items() {
         out.put_pair(
             "sysctls",

@@ -88,7 +88,7 @@ const FIELDS: &[(&str, &str, FieldRule)] = &[
     ),
     (
         POD,
-        "hostUsers=true runtimeClassName=runc setHostnameAsFQDN=false hostnameOverride readinessGates schedulingGates resourceClaims ephemeralContainers",
+        "runtimeClassName=runc setHostnameAsFQDN=false hostnameOverride readinessGates schedulingGates resourceClaims ephemeralContainers",
         REMOVE,
     ),
     (POD, "resources", Refused("give resources to the containers")),

@@ -265,6 +265,13 @@ fn sidecar(guest: &YamlEntry, host: &YamlEntry, report: &mut Report) -> YamlNode
     let mut node = guest.node.clone();
     node.at = guest.at;
     node.take(SERVICE.restart);
+    // `host` means the same as no key.
+    if [guest, host]
+        .iter()
+        .all(|own| own.node.text_of(SERVICE.userns_mode) != Some("auto"))
+    {
+        node.take(SERVICE.userns_mode);
+    }
     node.take_all(&|key| {
         key == "depends_on"
             || (matches!(key, "network_mode" | "pid" | "ipc") && joined(&guest.node, key).is_some())

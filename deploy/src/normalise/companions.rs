@@ -9,6 +9,10 @@ use crate::schema::{COMPANION, DEPLOY, SERVICE, is_task_key};
 pub(super) fn companion(node: &YamlNode, path: &KeyTrail<'_>, report: &mut Report) -> Option<YamlNode> {
     let mut container = node.clone();
     let own = container.take_all(&|key| COMPANION.shape.keys().iter().any(|own| own.name == key));
+    // `host` means the same as no key.
+    if container.text_of(SERVICE.userns_mode) == Some("host") {
+        container.take(SERVICE.userns_mode);
+    }
     let mut foreign = container.take_all(&is_task_key);
     container.edit(&[SERVICE.deploy.name], &mut |deploy| {
         for mut entry in deploy.take_all(&|key| key != DEPLOY.resources.name && !key.starts_with("x-")) {

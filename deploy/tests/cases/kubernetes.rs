@@ -126,6 +126,14 @@ fn manifests_give_their_stack_file_and_show_no_secret() {
 }
 
 #[test]
+fn a_pod_without_the_users_of_its_host_gets_a_user_namespace() {
+    let file = rewritten(&format!("{POD}  hostUsers: false\n")).unwrap();
+    assert!(file.contains("userns_mode: auto"), "{file}");
+    let said = rewritten(&format!("{POD}  hostUsers: never\n")).unwrap_err();
+    assert!(said.contains("must be true or false"), "{said}");
+}
+
+#[test]
 fn all_forms_of_a_manifest_mean_the_same() {
     let json = r#"{"apiVersion":"v1","kind":"Pod","metadata":{"name":"a"},"spec":{"containers":[{"name":"a","image":"a:1"}]}}"#;
     let config =

@@ -18,7 +18,7 @@ spec:
   selector: {matchLabels: {app: other}}
   template:
     spec:
-      hostUsers: false
+      setHostnameAsFQDN: true
       containers:
         - name: web
           imgae: web

@@ -3,7 +3,8 @@
 Compose lacks it, or only Swarm gives it an effect:
   [rules, services.readiness, services.startup, services.companions, services.main_container, services.share_processes,
    services.expand_variables, services.fs_group, services.non_root, services.create_subpaths, services.open_new_volumes,
-   services.primary_group, services.routes, services.logins, services.allow_from, services.namespace, services.names,
+   services.primary_group, services.userns_mode,
+   services.routes, services.logins, services.allow_from, services.namespace, services.names,
    services.healthcheck.http, services.healthcheck.tcp, services.healthcheck.grpc, services.healthcheck.delay,
    services.healthcheck.successes, services.healthcheck.assume_healthy, services.volumes.scratch, services.secrets.variable,
    services.ports.proxy_protocol, services.deploy.mode, services.deploy.max_concurrent, services.deploy.schedule,
