@@ -5,6 +5,7 @@
 mod api;
 pub mod follow;
 pub mod logins;
+mod rotation;
 mod tokens;
 #[cfg(test)]
 mod tokens_tests;
@@ -28,6 +29,9 @@ mod confine;
 mod check_write;
 
 mod backups;
+mod own_users;
+#[cfg(test)]
+mod own_users_tests;
 mod quotas;
 mod registries;
 mod sharing;
@@ -61,9 +65,11 @@ pub use policy_update::{PolicyChanges, update_policy};
 pub use quotas::describe_quota_parts;
 pub use registries::{check_lookup, check_registry, login_for_lookup};
 pub use rights::{authenticate, rights, roles};
+pub use rotation::{TokenRotation, rotate_token};
+pub(crate) use tokens::{KEPT_AFTER_END, lifetime_of, root_token};
 pub use tokens::{
     TokenOrder, accept_invitation, certificate_token, command_line_token, is_use_news, issue_token, log_out,
-    note_uses, ordered_token, replace_secret, revoke_tokens,
+    newest_secrets, note_uses, ordered_token, replace_secret, revoke_tokens,
 };
 pub use verdict::{check_entry, check_image};
 pub use visible::{Sight, lacks_role, stack_of};

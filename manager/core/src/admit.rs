@@ -31,6 +31,7 @@ mod node;
 pub(crate) mod node_effects;
 pub mod older_client;
 mod older_upgrades;
+mod own_users;
 mod owner;
 mod pin;
 mod placement;

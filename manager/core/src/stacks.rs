@@ -211,7 +211,7 @@ pub(crate) fn store_policy(scratch: &mut Scratch, policy: &Policy) {
     let (id, stack) = (policy_id(&policy.stack), policy.stack.as_str());
     let guards_routes = scratch.has_route_policy(Some(stack)) && with_routes(scratch).contains(stack);
     let is_only_quota = is_blank(policy) && !guards_routes;
-    if is_only_quota && policy.quota.is_empty() {
+    if is_only_quota && policy.quota.is_empty() && !policy.demands_own_users {
         return scratch.delete(Key::Access(id));
     }
     let meta = scratch

@@ -28,7 +28,7 @@ pub fn check_write(before: &State, txn: &Txn, rights: &Rights, needs: Role) -> R
         || rights.is_admin()
             && !before
                 .policies()
-                .any(|policy| policy.is_enforced || !policy.quota.is_empty())
+                .any(|policy| policy.is_enforced || policy.demands_own_users || !policy.quota.is_empty())
     {
         return Ok(());
     }
@@ -83,6 +83,7 @@ pub fn check_write(before: &State, txn: &Txn, rights: &Rights, needs: Role) -> R
         }
         verdict.close(*stack, "change the request")?;
     }
+    super::own_users::check(before, txn)?;
     check_taken_ports(before, &after, rights, &changes.items)?;
     quotas::check(before, &after, rights, &changes.items)
 }

@@ -10,6 +10,7 @@ use model::spec::{Mount, MountKind, STACK_LABEL, ServiceSpec, StackSpec};
 
 use super::check_write::is_same_for_policy;
 use super::neighbours::Neighbourhood;
+use super::own_users;
 use super::policy::{allows, is_confined};
 use super::sharing::had;
 use super::verdict::PolicyVerdict;
@@ -23,7 +24,8 @@ use crate::state::{Kind, State, stack_of_service};
 /// Completes a spec that a user sends for `stack`; without one, for the stack of the service or of its label. It comes before
 /// admission, so that the same file gives the same spec again.
 ///
-/// The tasks stay off managers, and nodes check that the volumes belong to the stack.
+/// The tasks stay off managers, and nodes check that the volumes belong to the stack. A new or changed service gets the user
+/// namespace that the policy demands.
 ///
 /// # Errors
 /// [`Refusal`] if `allow_from` gets the name of a service that the user cannot see.
@@ -49,8 +51,11 @@ pub fn confine(
         name_owners(&Neighbourhood::new(state, state, stack), spec, Some(&stored.spec));
     }
     // A restart or scaling must stay one.
-    let is_same = || stored.is_some_and(|stored| is_same_for_policy(&stored.spec, spec));
-    if !is_confined(state, rights, stack) || !rights.has(Role::Deploy, stack) || is_same() {
+    let is_same = stored.is_some_and(|stored| is_same_for_policy(&stored.spec, spec));
+    // A request to remove the namespace is refused later, and not ignored here.
+    let has_own_users = stored.is_some_and(|stored| stored.spec.task.own_users);
+    spec.task.own_users |= !is_same && !has_own_users && own_users::are_demanded(state, stack);
+    if !is_confined(state, rights, stack) || !rights.has(Role::Deploy, stack) || is_same {
         return Ok(());
     }
     let around = Neighbourhood::new(state, state, stack);
@@ -76,6 +81,7 @@ pub fn confine_stack(state: &State, rights: &Rights, stack: &mut StackSpec) -> R
     let has_policy = is_confined(state, rights, name);
     for spec in &mut stack.services {
         spec.is_confined = false;
+        spec.task.own_users |= own_users::are_demanded(state, name);
         if has_policy {
             confine(state, rights, name, spec)?;
         } else if let Some(stored) = service_named(state, &spec.name) {

@@ -12,7 +12,7 @@ use super::confine::needs_managers;
 use super::neighbours::{Neighbourhood, owner_of};
 use super::policy::{allows, bind, gives_root, spelled};
 use super::verdict::PolicyVerdict;
-use super::{quotas, violations};
+use super::{own_users, quotas, violations};
 use crate::admit::{Admitted, Refusal, RefusalKind, level};
 use crate::stacks::store_policy;
 use crate::state::{Scratch, State, stack_of_service};
@@ -39,6 +39,8 @@ pub struct PolicyChanges {
     pub allow_current: bool,
     /// The bounds to change, as flags with their values. The other bounds stay.
     pub quota: BTreeMap<String, String>,
+    /// Whether deploys give the services user namespaces; absent: it stays as it is.
+    pub demands_own_users: Option<bool>,
 }
 
 fn changed_quota(state: &State, mut quota: Quota, changes: &PolicyChanges) -> Result<Quota, Refusal> {
@@ -108,11 +110,11 @@ fn refused_now(state: &State, name: &str) -> PolicyVerdict {
 /// [`Refusal`] if an exception is malformed, if one to remove does not exist, or if there would be too many.
 pub fn update_policy(state: &State, changes: &PolicyChanges) -> Result<Admitted, Refusal> {
     let stack = changes.stack.as_str();
-    let is_only_quota = !changes.quota.is_empty()
+    let is_only_bound = (!changes.quota.is_empty() || changes.demands_own_users.is_some())
         && changes.allow.is_empty()
         && !changes.allow_current
         && changes.is_enforced.is_none();
-    let is_shared_quota = stack == OTHER_STACKS && is_only_quota;
+    let is_shared_quota = stack == OTHER_STACKS && is_only_bound && changes.demands_own_users.is_none();
     if stack != NO_STACK && !is_shared_quota {
         check_name("stack", stack)?;
     }
@@ -158,6 +160,7 @@ pub fn update_policy(state: &State, changes: &PolicyChanges) -> Result<Admitted,
         is_enforced: changes.is_enforced.unwrap_or(old.is_enforced),
         allowed: Vec::from_iter(allowed),
         quota: changed_quota(state, old.quota.clone(), changes)?,
+        demands_own_users: changes.demands_own_users.unwrap_or(old.demands_own_users),
         ..Policy::default()
     };
     let mut scratch = Scratch::new(state);
@@ -168,6 +171,10 @@ pub fn update_policy(state: &State, changes: &PolicyChanges) -> Result<Admitted,
         )));
     }
     let mut warnings = dangers(&old, &policy);
+    if changes.demands_own_users == Some(true) {
+        level::require(state, Level::OWN_USERS, "--userns auto", "ignore it")?;
+        warnings.extend(own_users::warnings(state, stack).into_iter().take(WARNINGS_MAX));
+    }
     if !changes.quota.is_empty() {
         warnings.extend(quotas::warnings(&scratch, &policy));
     }
@@ -183,7 +190,7 @@ pub fn update_policy(state: &State, changes: &PolicyChanges) -> Result<Admitted,
     } else {
         ", unless an administrator makes it"
     };
-    let most = if is_only_quota { 0 } else { WARNINGS_MAX };
+    let most = if is_only_bound { 0 } else { WARNINGS_MAX };
     let refused = refused_now(&scratch, stack).0.into_iter().take(most);
     warnings.extend(refused.map(|((setting, value), object)| {
         let object = if object.is_empty() {

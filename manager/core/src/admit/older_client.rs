@@ -70,8 +70,9 @@ fn names(sent: &ServiceSpec, whole: &ServiceSpec) -> String {
 }
 
 fn refusal(sent: &ServiceSpec, whole: &ServiceSpec) -> Refusal {
+    let version = if whole.task.own_users { "0.8" } else { "0.6" };
     Refusal::invalid(format!(
-        "E_LEVEL: service {} would lose settings that this command may not know ({}): repeat the change with rswarm 0.6 or newer",
+        "E_LEVEL: service {} would lose settings that this command may not know ({}): repeat the change with rswarm {version} or newer",
         sent.name,
         names(sent, whole)
     ))

@@ -1,4 +1,4 @@
-//! Refuses a change that separates a service from the data of its volumes, so that no node can run it.
+//! Refuses a change that separates a service from the data of its volumes, or needs another kernel, so that no node can run it.
 //!
 //! A service may wait for a node to join, to come back or to get room. No such event ends these conflicts.
 
@@ -33,6 +33,9 @@ pub(super) fn check(before: &State, after: &State, services: &[ServiceId]) -> Re
 
 fn conflict(state: &State, service: &Service) -> Option<String> {
     let spec = &service.spec;
+    if let Some(why) = super::own_users::lack_of_nodes(state, &spec.task) {
+        return Some(why);
+    }
     let has_own_volumes = on_disk(&spec.task).map(|v| v.is_named_by_slot()).max()?;
     let slots = match spec.mode {
         ServiceMode::Replicated { replicas } => replicas.min(if has_own_volumes { SLOTS_MAX } else { 1 }),

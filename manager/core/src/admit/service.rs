@@ -174,6 +174,7 @@ const LEADER_CHANGE: u32 = 6;
 
 fn warn(state: &State, spec: &ServiceSpec, warnings: &mut Vec<String>) {
     mounts::warn(state, spec, warnings);
+    super::own_users::warn(state, spec, warnings);
     let update = &spec.update;
     let fewest = |replicas: u32| spec.autoscale.as_ref().map_or(replicas, |rule| rule.min.max(1));
     if let ServiceMode::Replicated { replicas } = spec.mode

@@ -251,6 +251,7 @@ fn of_access(entry: &AccessEntry) -> Settings {
             let enforced = policy.is_enforced.then(|| "enforcement".to_owned());
             (allowed
                 .chain(enforced)
+                .chain(policy.demands_own_users.then(|| "user namespaces".to_owned()))
                 .map(|name| (name.trim_end().into(), String::new())))
             .chain(
                 policy

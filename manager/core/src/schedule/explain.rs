@@ -120,7 +120,7 @@ pub(crate) fn volumes_of(state: &State, task: &Task) -> Vec<Volume> {
     surveys.into_iter().map(|survey| survey.volume).collect()
 }
 
-/// The platforms that a spec asks for, and the architecture of its image if that excludes a node.
+/// The platforms that a spec asks for, and the architecture of its image or its user namespace if that excludes a node.
 fn platforms(state: &State, spec: &TaskSpec) -> Vec<String> {
     let mut all = Vec::from_iter(
         spec.placement
@@ -131,6 +131,9 @@ fn platforms(state: &State, spec: &TaskSpec) -> Vec<String> {
     let own = &spec.placement.image_architecture;
     if !own.is_empty() && state.nodes().any(|node| node.description.platform.arch != *own) {
         all.push(format!("{own} for its image"));
+    }
+    if spec.own_users && state.nodes().any(|node| node.description.cannot_map_users) {
+        all.push("support for user namespaces".to_owned());
     }
     all
 }

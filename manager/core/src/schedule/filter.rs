@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use model::object::{Availability, Node, NodeRole, NodeState, PortInUse, Service, Task};
-use model::spec::{Placement, TaskSpec, UpdateOrder};
+use model::spec::{TaskSpec, UpdateOrder};
 use model::task_state::DesiredState;
 use model::{NodeId, Timestamp};
 
@@ -29,7 +29,7 @@ pub enum ExclusionReason {
     Constraint,
     /// The node is a manager, and the policy keeps the service off managers.
     Manager,
-    /// The image of the task does not run on the platform of the node.
+    /// The image of the task does not run on the platform of the node, or the node cannot give it its user namespace.
     Platform,
     /// A host port of the task is in use on the node.
     HostPort,
@@ -103,7 +103,7 @@ impl Requirements {
         let holds = |all: &Vec<Constraint>| all.iter().all(|c| c.names_one_node() || c.holds(node));
         self.closed(node).is_some()
             || !self.constraints.as_ref().is_some_and(holds)
-            || !runs_on(node, &task.spec.placement)
+            || !runs_on(node, &task.spec)
             || cannot_encrypt(node, task)
             || !fits(NodeReservations::default(), node, task)
     }
@@ -190,7 +190,7 @@ pub(super) fn check_by(
     if asked.keeps_off(state, node) {
         return Some(ExclusionReason::Manager);
     }
-    if !runs_on(node, &task.spec.placement) {
+    if !runs_on(node, &task.spec) {
         return Some(ExclusionReason::Platform);
     }
     if holds_port(state, node, task).is_some() || program_with_port(node, task).is_some() {
@@ -230,7 +230,7 @@ fn others_there(state: &State, node: &Node, task: &Task) -> usize {
 
 /// Whether a node satisfies the constraints and platforms of a task spec. These do not depend on the tasks on the node.
 pub fn suits(node: &Node, spec: &TaskSpec) -> bool {
-    constraint::all_hold(node, &spec.placement.constraints) && runs_on(node, &spec.placement)
+    constraint::all_hold(node, &spec.placement.constraints) && runs_on(node, spec)
 }
 
 /// Whether a node [`suits`] a service, and the policy lets the service run there.
@@ -278,11 +278,18 @@ fn fits(used: NodeReservations, node: &Node, task: &Task) -> bool {
         && fits(used.memory.0, memory.0, node.description.memory.0)
 }
 
-fn runs_on(node: &Node, placement: &Placement) -> bool {
+/// Whether a task needs a user namespace that the node cannot give.
+pub(crate) const fn cannot_map_users(node: &Node, spec: &TaskSpec) -> bool {
+    spec.own_users && node.description.cannot_map_users
+}
+
+fn runs_on(node: &Node, spec: &TaskSpec) -> bool {
+    let placement = &spec.placement;
     let same = |want: &str, have: &str| want.is_empty() || canonical(want) == canonical(have);
     let here = &node.description.platform;
     let platforms = &placement.platforms;
-    same(&placement.image_architecture, &here.arch)
+    !cannot_map_users(node, spec)
+        && same(&placement.image_architecture, &here.arch)
         && (platforms.is_empty()
             || platforms
                 .iter()

@@ -122,6 +122,9 @@ impl NodeClass {
             about.cpus.0,
             about.memory.0,
         ));
+        if about.cannot_map_users {
+            word("cannot map users");
+        }
         word(&about.platform.os);
         word(&about.platform.arch);
         for labels in [&spec.labels, &about.engine_labels] {

@@ -51,6 +51,9 @@ impl Dispatcher {
         if written < Level::HOMES && std::mem::take(&mut description.volume_disk).0 > 0 {
             withheld_until = Some(Level::HOMES);
         }
+        if written < Level::OWN_USERS && std::mem::take(&mut description.cannot_map_users) {
+            withheld_until = withheld_until.or(Some(Level::OWN_USERS));
+        }
         description.disk_is_short &= written >= Level::FIRST_RELEASE;
         // The first heartbeats repeat the routes, and the leader keeps them until the level rises.
         description.routes.retain(|_| written >= Level::HOST_ROUTES);

@@ -99,6 +99,7 @@ impl Policies for PoliciesRpc {
             is_enforced: request.is_enforced,
             allow_current: request.allow_current,
             quota: request.quota,
+            demands_own_users: request.demands_own_users,
         };
         let written = (self.manager).write(origin, move |state, _, _| access::update_policy(state, &changes));
         let (admitted, version) = written.await?;

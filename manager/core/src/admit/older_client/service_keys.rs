@@ -1,4 +1,4 @@
-//! Keeps the logins, the names, the exposed ports and the rules for slots of a service, which an older client does not know.
+//! Keeps the logins, the names, the exposed ports, the user namespace and the rules for slots of a service, which an older client does not know.
 
 use model::Level;
 use model::object::Key;
@@ -34,8 +34,10 @@ pub(super) fn completed(
     if is_below(Level::LISTENING) && sent.exposed_ports.is_empty() {
         whole.exposed_ports.clone_from(&old.exposed_ports);
     }
+    whole.task.own_users |= is_below(Level::OWN_USERS) && old.task.own_users;
     let differs = (&whole.logins, &whole.discovery, &whole.slots)
         != (&sent.logins, &sent.discovery, &sent.slots)
-        || whole.exposed_ports != sent.exposed_ports;
+        || whole.exposed_ports != sent.exposed_ports
+        || whole.task.own_users != sent.task.own_users;
     differs.then_some(whole)
 }

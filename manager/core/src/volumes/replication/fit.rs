@@ -180,7 +180,9 @@ impl Group<'_> {
             &user.service.spec.name,
             &user.service.spec.task.placement.constraints,
         );
-        Err(if constraint::all_hold(node, rules) {
+        Err(if filter::cannot_map_users(node, &user.service.spec.task) {
+            format!("it cannot give service {name} its user namespace: choose another node")
+        } else if constraint::all_hold(node, rules) {
             format!("the image of service {name} does not run on its platform: choose another node")
         } else if node.spec.role == NodeRole::Manager && rules.iter().any(|rule| rule == OFF_MANAGERS) {
             format!(

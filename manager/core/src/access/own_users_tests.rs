@@ -1,0 +1,109 @@
+//! No request, older client or unable node takes a user namespace away in silence.
+
+use model::object::Object;
+use model::{Level, NodeId};
+
+use super::check_write_tests::{cluster, says, stack};
+use super::{PolicyChanges, update_policy};
+use crate::admit::older_client;
+use crate::network::routes::service_named;
+use crate::orchestrate::tests::Sim;
+use crate::txn::{Action, Txn};
+
+fn demand(is_on: bool) -> PolicyChanges {
+    PolicyChanges {
+        stack: "shop".into(),
+        demands_own_users: Some(is_on),
+        ..PolicyChanges::default()
+    }
+}
+
+/// Whether the service of the stack `shop` has a namespace, and its revision.
+fn web(sim: &Sim) -> (bool, u64) {
+    let service = service_named(&sim.state, "shop_web").unwrap();
+    (service.spec.task.own_users, service.spec_version)
+}
+
+#[test]
+fn a_demand_holds_from_the_next_deploy_on_for_everybody() {
+    for user in ["admin", "deploy:shop"] {
+        let (mut sim, shop) = (cluster(), stack("shop"));
+        assert_eq!(sim.deploy_as(user, &shop), "");
+        let first = web(&sim).1;
+        says(
+            sim.change_policy(&demand(true)).concat(),
+            "shop_web keeps the users",
+        );
+        assert!(!sim.state.has_route_policy(Some("shop")));
+        assert_eq!(sim.update_as(user, "shop_web", |s| s.task.force_update += 1), "");
+        assert_eq!(sim.scale_as(user, "shop_web", 0), "");
+        assert!(!web(&sim).0);
+
+        assert_eq!(sim.deploy_as(user, &shop), "");
+        let second = web(&sim).1;
+        assert_eq!(sim.deploy_as(user, &shop), "");
+        assert_eq!(web(&sim), (true, second));
+        let said = sim.update_as(user, "shop_web", |s| {
+            s.task.own_users = false;
+            s.task.container.env.push("A=1".into());
+        });
+        says(said, "without the user namespace");
+        sim.edit_web_to_rest();
+        says(sim.roll_back_as(user, first), "without the user namespace");
+
+        sim.change_policy(&demand(false));
+        assert_eq!(sim.state.policy("shop"), None);
+        assert_eq!(sim.deploy_as(user, &shop), "");
+        assert!(!web(&sim).0);
+    }
+}
+
+#[test]
+fn a_demand_needs_its_level() {
+    let mut sim = Sim::new(1);
+    sim.write_at(Level::new(7));
+    says(
+        update_policy(&sim.state, &demand(true)).unwrap_err().to_string(),
+        "E_LEVEL",
+    );
+}
+
+#[test]
+fn an_older_client_does_not_remove_the_namespace() {
+    let (mut sim, mut shop) = (cluster(), stack("shop"));
+    shop.services[0].task.own_users = true;
+    assert_eq!(sim.deploy_as("admin", &shop), "");
+    for (level, is_older) in [(7, true), (8, false)] {
+        let (client, mut sent) = (Some(Level::new(level)), stack("shop"));
+        assert_eq!(
+            older_client::complete_deploy(&sim.state, client, &mut sent).is_err(),
+            is_older
+        );
+        older_client::complete_update(&sim.state, client, "shop_web", &mut sent.services[0]).unwrap();
+        assert_eq!(sent.services[0].task.own_users, is_older);
+    }
+}
+
+#[test]
+fn a_node_that_cannot_map_users_gets_no_such_task() {
+    for unable in [&[1][..], &[2][..], &[1, 2][..]] {
+        let (mut sim, mut shop) = (Sim::new(2), stack("shop"));
+        for number in unable {
+            let mut node = (**sim.state.node(NodeId(*number)).unwrap()).clone();
+            node.description.cannot_map_users = true;
+            sim.commit(Txn {
+                expect: Vec::new(),
+                actions: vec![Action::Put(Object::Node(node.into()))],
+            });
+        }
+        shop.services[0].task.own_users = true;
+        let said = sim.deploy_as("admin", &shop);
+        if let [number] = unable {
+            let id = service_named(&sim.state, "shop_web").unwrap().id;
+            let nodes = Vec::from_iter(sim.state.tasks_of_service(id).map(|task| task.node));
+            assert_eq!(nodes, [Some(NodeId(3 - *number))]);
+        } else {
+            says(said, "user namespaces do not work on n1, n2");
+        }
+    }
+}
