@@ -6,6 +6,8 @@ use model::quota::{QuotaResource, quota_flags};
 use proto::control::{ListPoliciesRequest, QuotaUse, UpdatePolicyRequest};
 use serde_json::json;
 
+use super::service_flags::USERNS;
+use crate::choice::choice;
 use crate::client::{Client, Fail};
 use crate::render::{self, InspectArgs, Inspected, ListArgs};
 
@@ -43,6 +45,15 @@ pub(crate) enum Command {
         /// Exempt administrators again
         #[arg(long)]
         off: bool,
+    },
+    /// Give all services of a stack user namespaces, from their next deploy on
+    #[command(after_help = "This also holds for administrators. Running tasks stay as they are.")]
+    Require {
+        /// Name of the stack, which need not exist yet; - for the services outside of stacks
+        stack: String,
+        /// Require user namespaces (auto), or let each service choose again (host)
+        #[arg(long, value_name = "MODE", required = true, value_parser = choice(USERNS), hide_possible_values = true)]
+        userns: Option<bool>,
     },
     /// Show what a stack takes of its quota, or set the quota
     #[command(
@@ -140,6 +151,14 @@ fn flags_of(policy: &Policy) -> Vec<String> {
     policy.allowed.iter().map(ToString::to_string).collect()
 }
 
+const fn userns(policy: &Policy) -> &'static str {
+    if policy.demands_own_users {
+        "required"
+    } else {
+        "optional"
+    }
+}
+
 fn inspected(policy: &Policy) -> Inspected {
     let allowed =
         (policy.allowed.iter()).map(|given| json!({"Setting": given.setting, "Value": given.value}));
@@ -149,7 +168,7 @@ fn inspected(policy: &Policy) -> Inspected {
             .iter()
             .map(|(resource, bound)| (resource.flag().to_owned(), json!(bound))),
     );
-    let value = json!({"Stack": policy.stack, "Enforced": policy.is_enforced, "Allowed": Vec::from_iter(allowed), "Quota": quota});
+    let value = json!({"Stack": policy.stack, "Enforced": policy.is_enforced, "Allowed": Vec::from_iter(allowed), "Quota": quota, "Userns": userns(policy)});
     let whom = if policy.is_enforced {
         "all users"
     } else {
@@ -163,8 +182,9 @@ fn inspected(policy: &Policy) -> Inspected {
     Inspected::new(
         value,
         format!(
-            "Stack:       {}\nHolds for:   {whom}\nExceptions:  {flags}\nQuota:       {}",
+            "Stack:       {}\nHolds for:   {whom}\nExceptions:  {flags}\nUserns:      {}\nQuota:       {}",
             policy.stack,
+            userns(policy),
             if policy.quota.is_empty() {
                 "none".into()
             } else {
@@ -182,12 +202,13 @@ async fn list(client: &Client, args: &ListArgs) -> Result<(), Fail> {
     let stacks = stacks.collect::<Result<Vec<_>, _>>()?;
     let mut all = policies(client, "").await?;
     all.retain(|policy| stacks.is_empty() || stacks.contains(&policy.stack.as_str()));
-    let row = |p: &Policy| json!({"ID": p.stack, "Stack": p.stack, "Enforced": p.is_enforced, "Exceptions": flags_of(p).join(" "), "Quota": quota_flags(&p.quota)});
+    let row = |p: &Policy| json!({"ID": p.stack, "Stack": p.stack, "Enforced": p.is_enforced, "Exceptions": flags_of(p).join(" "), "Quota": quota_flags(&p.quota), "Userns": userns(p)});
     let columns = [
         ("STACK", "Stack"),
         ("ENFORCED", "Enforced"),
         ("EXCEPTIONS", "Exceptions"),
         ("QUOTA", "Quota"),
+        ("USERNS", "Userns"),
     ];
     render::list(&Vec::from_iter(all.iter().map(row)), &columns, args)
 }
@@ -315,10 +336,23 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
             (request.stack, request.deny) = (stack, wire(&flags.0));
         }
         Command::Enforce { stack, off } => (request.stack, request.is_enforced) = (stack, Some(!off)),
+        Command::Require { stack, userns } => (request.stack, request.demands_own_users) = (stack, userns),
     }
     let (stack, shows_all) = (request.stack.clone(), request.allow_current);
+    let demands_own_users = request.demands_own_users == Some(true);
     let reply = client.policies().update_policy(request).await?.into_inner();
     reply.warnings.iter().for_each(|warning| render::warn(warning));
+    // An older manager ignores the fields that it does not know.
+    if demands_own_users
+        && !policies(client, &stack)
+            .await?
+            .iter()
+            .any(|policy| policy.demands_own_users)
+    {
+        return Err(Fail::new(
+            "E_LEVEL: a manager has a release without user namespaces: upgrade all hosts, and raise the feature level with rswarm swarm update --level newest",
+        ));
+    }
     render::line(&stack);
     if shows_all {
         let all = policies(client, &stack).await?;

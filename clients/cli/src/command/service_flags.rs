@@ -72,6 +72,7 @@ const STRATEGY: &[(&str, PlacementStrategy)] = &[
     ("spread", PlacementStrategy::Spread),
     ("binpack", PlacementStrategy::Binpack),
 ];
+pub(crate) const USERNS: &[(&str, bool)] = &[("auto", true), ("host", false)];
 const REBALANCE: &[(&str, Rebalance)] = &[("never", Rebalance::Never), ("on-join", Rebalance::OnJoin)];
 
 // Options for waiting until services have converged.
@@ -105,6 +106,9 @@ pub(crate) struct SpecArgs {
     /// User and optional group of the container's process, by name or ID [default: those of the image]
     #[arg(long, short = 'u', value_name = "USER[:GROUP]")]
     user: Option<String>,
+    /// Give each task a user namespace, whose root is no root of the node (auto), or the users of the node (host) [default: host]
+    #[arg(long, value_name = "MODE", value_parser = choice(USERNS), hide_possible_values = true)]
+    userns: Option<bool>,
     /// Preference of the kernel's OOM killer, from -1000 to 1000: when the node runs out of memory, processes with a high value
     /// are killed first [default: 0]
     #[arg(long, value_name = "NUMBER", allow_negative_numbers = true)]
@@ -429,6 +433,7 @@ impl SpecArgs {
         set(&self.strategy, &mut s.task.placement.strategy);
         set(&self.rebalance, &mut s.rebalance);
         set(&self.priority, &mut s.task.priority);
+        set(&self.userns, &mut s.task.own_users);
         if let Some(interval) = self.follow_image {
             model::object::set_follow_image(&mut s.labels, interval);
         }

@@ -26,6 +26,9 @@ pub(crate) fn node(n: &Node, manager: Option<&ManagerStatus>, left: &BTreeMap<St
     }
     let address = host.address.rsplit_once(':');
     sheet.line_if_set(" Address", address.map_or(host.address.as_str(), |(ip, _)| ip));
+    if host.cannot_map_users {
+        sheet.line(" User Namespaces", "do not work: see the log of the daemon");
+    }
     if host.disk_is_short {
         sheet.line(" Disk", docker::disk(n));
     }

@@ -55,6 +55,8 @@ forms! {
         main_container: Kept<String> => container_name,
         #[serde(skip_serializing_if = "Kept::is_zero")]
         share_processes: Kept<bool> => share_processes,
+        #[serde(skip_serializing_if = "Kept::is_zero")]
+        user_namespace: Kept<bool> => own_users,
         #[serde(skip_serializing_if = "Option::is_none")]
         companions: Option<Vec<CompanionJson>>,
     }

@@ -41,7 +41,7 @@ forms! {
 pub(super) fn read(body: &Value, parts: &mut Parts) -> Result<(), SpecError> {
     let json: SecurityJson = host_config(body)?;
     json.store(parts);
-    // Containers share the user namespace of the host.
+    // Only the tasks of services can have a user namespace.
     choice("UsernsMode", &json.userns_mode, &[("host", ())])?;
     choice(
         "CgroupnsMode",
@@ -158,6 +158,7 @@ pub(super) fn shown(parts: &Parts) -> SecurityJson {
         readonly_paths: paths(READ_ONLY),
         ipc_mode,
         pid_mode: options.pid.to_string(),
+        userns_mode: if parts.task.own_users { "auto" } else { "" }.into(),
         uts_mode: if options.uts_of_host { "host" } else { "" }.into(),
         cgroupns_mode: if options.cgroups_of_host {
             "host"

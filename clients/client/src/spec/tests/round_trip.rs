@@ -56,6 +56,7 @@ fn through_docker(json: &mut Value) {
         "StopFirstIsExplicit",
         "Strategy",
         "Successes",
+        "UserNamespace",
         "Variable",
     ];
     match json {

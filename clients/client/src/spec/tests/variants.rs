@@ -463,6 +463,7 @@ pub(super) const OF_PODS: &[(&str, Change)] = &[("a pod", |s| {
         ..Default::default()
     });
     (s.task.container_name, s.task.share_processes) = ("app".into(), true);
+    s.task.own_users = true;
 })];
 
 /// Specs that differ from others only in JSON of the same meaning. They come back if the stored spec is known.

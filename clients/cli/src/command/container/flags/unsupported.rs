@@ -49,7 +49,7 @@ const ALL: [Unsupported; 9] = [
     refused(
         "userns",
         &["host"],
-        "the user IDs of a container are always those of its host",
+        "a single container has the users of its host: use `rswarm service create --userns auto`",
     ),
     refused(
         "use-api-socket",
