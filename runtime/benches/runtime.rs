@@ -54,15 +54,22 @@ fn main() -> ExitCode {
     });
 
     // The systems alternate, so that a slow moment of the machine affects both.
-    let (mut ours, mut floor) = (Vec::new(), Vec::new());
+    let (mut ours, mut mapped, mut floor) = (Vec::new(), Vec::new(), Vec::new());
     for round in 0..ROUNDS {
         floor.push(bare_start(dir.path(), &layer, round));
-        ours.push(our_start(&tokio, &runtime, &layer, round));
+        for own_users in [round % 2 == 0, round % 2 != 0] {
+            let config = ContainerConfig {
+                own_users,
+                ..config(&layer, &format!("ours{round}-{own_users}"))
+            };
+            let times = if own_users { &mut mapped } else { &mut ours };
+            times.push(our_start(&tokio, &runtime, config));
+        }
     }
     // Remove the folders only now: ext4 searches longer for free inodes if some were freed during the last five
     // seconds.
-    for round in 0..ROUNDS {
-        tokio.block_on(runtime.remove(&format!("ours{round}"))).unwrap();
+    for container in runtime.list() {
+        tokio.block_on(runtime.remove(&container.id)).unwrap();
     }
     let (start, bare) = (median(&ours), median(&floor));
     let pss = shim_pss(&tokio, &runtime, &layer);
@@ -76,6 +83,7 @@ fn main() -> ExitCode {
     println!("container start, floor     {bare:8.2} ms (median of {ROUNDS})");
     println!("container start, ours      {start:8.2} ms");
     println!("start_over_floor           {:8.2}", start / bare);
+    println!("own_users_over_ours        {:8.2}", median(&mapped) / start);
     println!("shim, PSS with {ALIVE} alive   {pss:8.0} KiB each");
     match docker(dir.path(), &layer) {
         Ok((docker, version)) => {
@@ -114,9 +122,8 @@ fn config(layer: &Path, id: &str) -> ContainerConfig {
 }
 
 /// Measures the time from the request for a container until its program runs.
-fn our_start(tokio: &tokio::runtime::Runtime, runtime: &Runtime, layer: &Path, round: usize) -> f64 {
-    let id = format!("ours{round}");
-    let config = config(layer, &id);
+fn our_start(tokio: &tokio::runtime::Runtime, runtime: &Runtime, config: ContainerConfig) -> f64 {
+    let id = config.id.clone();
     tokio.block_on(async {
         let began = Instant::now();
         runtime.create(config).unwrap();

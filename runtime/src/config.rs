@@ -129,6 +129,10 @@ pub struct ContainerConfig {
     /// The capabilities that the file of the first program may give in spite of `no_new_privileges`, as in `cap_add`.
     #[serde(default)]
     pub file_capabilities: Vec<String>,
+    /// Whether the container is in the user namespace that owns its network namespace, which must not be that of the host.
+    /// [`NetworkNamespace::New`] makes both. All IDs that callers give and get are those inside the container.
+    #[serde(default)]
+    pub own_users: bool,
     /// The arguments and variables with the values of secrets in them.
     #[serde(skip)]
     pub private: Option<PrivateWords>,

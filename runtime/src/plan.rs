@@ -87,14 +87,46 @@ pub(crate) struct RootfsPlan {
     pub(crate) shm_bytes: u64,
     /// Programs of the host that prepare the container.
     pub(crate) hooks: Vec<Hook>,
+    /// By how much the IDs of the container are higher on the host. The owners in this plan include it.
+    #[serde(default)]
+    pub(crate) shift: u32,
 }
 
 impl RootfsPlan {
     /// Whether the first process needs paths of the host after it has mounted its root and opened its cgroups.
     pub(crate) fn needs_host_mounts(&self) -> bool {
         let is_in_memory = |mount: &MountConfig| matches!(mount.source, MountSource::Tmpfs(_));
-        !self.hooks.is_empty() || !self.mounts.iter().all(is_in_memory)
+        self.shift != 0 || !self.hooks.is_empty() || !self.mounts.iter().all(is_in_memory)
     }
+
+    /// Gives files in memory the IDs of the host, because older kernels cannot map them.
+    fn shifted(mut self, shift: u32) -> Result<Self, String> {
+        self.shift = shift;
+        let mut ids = Vec::from_iter(
+            self.files
+                .iter_mut()
+                .flat_map(|file| [&mut file.uid, &mut file.gid]),
+        );
+        for mount in &mut self.mounts {
+            if let MountSource::Tmpfs(options) = &mut mount.source {
+                ids.extend([&mut options.uid, &mut options.gid]);
+            }
+        }
+        for id in ids {
+            *id = host_id(*id, shift)?;
+        }
+        Ok(self)
+    }
+}
+
+/// The ID that a user or group of a container has on the host.
+pub(crate) fn host_id(id: u32, shift: u32) -> Result<u32, String> {
+    if shift != 0 && id >= shift {
+        return Err(format!(
+            "cannot use the user or group {id}: a user namespace has only IDs below {shift}"
+        ));
+    }
+    Ok(id + shift)
 }
 
 /// User, program and privileges of a process in a container.
@@ -132,9 +164,17 @@ pub(crate) struct ProcessPlan {
     /// Whether only the shim has all variables, because some contain secrets.
     #[serde(default)]
     pub(crate) has_private_env: bool,
+    /// Whether the process enters the user namespace that owns its network namespace.
+    #[serde(default)]
+    pub(crate) own_users: bool,
 }
 
 impl ProcessPlan {
+    /// By how much the IDs of the process are higher on the host.
+    pub(crate) fn shift(&self) -> u32 {
+        if self.own_users { userns::SHIFT } else { 0 }
+    }
+
     /// Replaces the program, and sets variables. A name without a value removes its variable.
     pub(crate) fn replace(&mut self, argv: &[String], env: &[String]) {
         self.argv = argv.to_vec();
@@ -228,13 +268,14 @@ pub(crate) fn plan(
     let devices = device_rules(config, found)?;
     let mut cgroups = limits::cgroups(&config.resources, facts, &devices, &found.cpu_sets, place)?;
     cgroups.outlives = config.pid != NamespaceOf::Own;
+    let process = process(config, facts, found)?;
     Ok(LaunchPlan {
         id: config.id.clone(),
         dir: dir.to_owned(),
         network: config.network.clone(),
-        rootfs: rootfs(config, facts, found, dir, place),
+        rootfs: rootfs(config, facts, found, dir, place).shifted(process.shift())?,
         cgroups,
-        process: process(config, facts, found)?,
+        process,
         hostname: (!config.uts_of_host).then(|| config.hostname.clone()),
         domainname: config.domainname.clone(),
         cgroups_of_host: config.cgroups_of_host,
@@ -315,6 +356,7 @@ fn rootfs(
             dir.join("rootfs")
         },
         hooks: config.hooks.clone(),
+        shift: 0,
         layers: config.layers.clone(),
         upper: dir.join(CHANGES),
         work: dir.join("work"),
@@ -377,6 +419,7 @@ fn process(config: &ContainerConfig, facts: &HostFacts, found: &Findings) -> Res
         primary_group: config.primary_group,
         file_capabilities: capabilities::choose(&config.file_capabilities, &["ALL".to_owned()], found.held)?,
         has_private_env: config.private.is_some(),
+        own_users: config.own_users,
     })
 }
 

@@ -22,6 +22,8 @@ mod new_limits;
 mod oci;
 #[path = "kernel/old_program.rs"]
 mod old_program;
+#[path = "kernel/own_users.rs"]
+mod own_users;
 #[path = "kernel/pauses.rs"]
 mod pauses;
 #[path = "kernel/placement.rs"]
@@ -149,6 +151,7 @@ fn trials() -> Vec<Trial> {
         clients::TESTS,
         differences::TESTS,
         oci::TESTS,
+        own_users::TESTS,
     ];
     let can_run = needs::has_root_and(&[]);
     all.iter()

@@ -119,6 +119,7 @@ impl Fabric {
     fn attach(&self, host: usize, id: &str, number: u32) -> PathBuf {
         let endpoint = EndpointConfig {
             frees_dns_port: false,
+            own_users: false,
             mac: None,
             id: id.into(),
             addresses: vec![EndpointAddress {

@@ -13,6 +13,7 @@
 
 mod pack;
 mod placement;
+mod shift;
 #[cfg_attr(not(target_os = "linux"), path = "system_portable.rs")]
 mod system;
 mod tree;

@@ -8,6 +8,7 @@ use rustix::fs::{Dev, Dir, FileType, OFlags, Stat};
 use tar::{Builder, EntryType, Header};
 
 use super::placement::Shape;
+use super::shift::Shift;
 use super::system::FileHandle;
 use super::{CopyError, ENTRIES_MAX, NAME_MAX, io, shown};
 
@@ -29,6 +30,7 @@ pub struct OpenSource {
     /// The root folder. The mounts of a container that does not run exist only while this is open.
     _root: OwnedFd,
     stat: Stat,
+    shift: Shift,
     /// Whether the source is a file, a folder, or only the content of a folder.
     pub shape: Shape,
     /// Name of the source in the archive; `.` if only the content of a folder is copied. If it is empty, the archive has no entry for the
@@ -46,6 +48,7 @@ struct OpenFolder {
 struct Packer<W: Write> {
     out: Builder<W>,
     entries: u64,
+    shift: Shift,
     /// The first name of each file that has several hard links, by device and inode.
     names: BTreeMap<(Dev, u64), Vec<u8>>,
 }
@@ -57,6 +60,7 @@ impl OpenSource {
         stat: Stat,
         shape: Shape,
         name: String,
+        shift: Shift,
     ) -> Result<Self, CopyError> {
         if fd.is_kernel_file() {
             return Err(CopyError::Path {
@@ -68,6 +72,7 @@ impl OpenSource {
             fd,
             _root: root,
             stat,
+            shift,
             shape,
             name,
         })
@@ -89,7 +94,10 @@ impl OpenSource {
 
     /// User and group ID of the owner.
     pub fn owner(&self) -> (u32, u32) {
-        (self.stat.st_uid, self.stat.st_gid)
+        (
+            self.shift.inside(self.stat.st_uid),
+            self.shift.inside(self.stat.st_gid),
+        )
     }
 
     /// Time of the last change of the content, in nanoseconds since 1970.
@@ -116,6 +124,7 @@ impl OpenSource {
         let mut packer = Packer {
             out: Builder::new(out),
             entries: 0,
+            shift: self.shift,
             names: BTreeMap::new(),
         };
         let mut path = self.name.into_bytes();
@@ -190,7 +199,7 @@ impl<W: Write> Packer<W> {
                 shown(path)
             )));
         }
-        let mut header = header(stat);
+        let mut header = header(stat, self.shift);
         let kind = FileType::from_raw_mode(stat.st_mode);
         if kind != FileType::Directory && stat.st_nlink > 1 {
             let identity = (stat.st_dev, stat.st_ino);
@@ -256,6 +265,7 @@ impl<W: Write> Packer<W> {
         match rustix::fs::fgetxattr(file, CAPABILITY, value.as_mut_slice()) {
             Ok(length @ 1..) => {
                 value.truncate(length);
+                let value = self.shift.capability_inside(value);
                 let key = format!("SCHILY.xattr.{CAPABILITY}");
                 let pair = [(key.as_str(), value.as_slice())];
                 self.out
@@ -304,11 +314,11 @@ impl<W: Write> Packer<W> {
     }
 }
 
-fn header(stat: &Stat) -> Header {
+fn header(stat: &Stat, shift: Shift) -> Header {
     let mut header = Header::new_gnu();
     header.set_mode(u32::from(stat.st_mode) & 0o7777);
-    header.set_uid(stat.st_uid.into());
-    header.set_gid(stat.st_gid.into());
+    header.set_uid(shift.inside(stat.st_uid).into());
+    header.set_gid(shift.inside(stat.st_gid).into());
     header.set_mtime(u64::try_from(stat.st_mtime).unwrap_or(0));
     header
 }

@@ -4,7 +4,7 @@ use std::ffi::{CStr, CString, OsStr};
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::path::Path;
 
-use rustix::fs::{Dev, FileType, Mode, OFlags, ResolveFlags, Stat};
+use rustix::fs::{Dev, FileType, Gid, Mode, OFlags, ResolveFlags, Stat, Uid};
 use rustix::io::{Errno, Result};
 
 use super::Resolve;
@@ -32,6 +32,14 @@ fn open(from: &OwnedFd, path: &Path, flags: OFlags, resolve: Resolve) -> Result<
 
 pub(super) fn open_folder(from: &OwnedFd, path: &Path, flags: OFlags, resolve: Resolve) -> Result<OwnedFd> {
     open(from, path, flags | OFlags::DIRECTORY, resolve)
+}
+
+/// Gives this thread another effective user and group. It keeps its capabilities.
+pub(super) fn act_as(id: u32) -> Result<()> {
+    let held = rustix::thread::capabilities(None)?;
+    rustix::thread::set_thread_res_gid(Gid::ROOT, Gid::from_raw(id), Gid::ROOT)?;
+    rustix::thread::set_thread_res_uid(Uid::ROOT, Uid::from_raw(id), Uid::ROOT)?;
+    rustix::thread::set_capabilities(None, held)
 }
 
 /// A file of any type. It is not open for reading or writing, because this could have side effects.

@@ -13,6 +13,10 @@ pub(super) const HOLD: OFlags = OFlags::RDONLY;
 /// Older versions of macOS create such a file only by its whole path, which a link could redirect.
 pub(super) const CREATES_NODES: bool = false;
 
+pub(super) fn act_as(_id: u32) -> Result<()> {
+    Err(Errno::NOSYS)
+}
+
 pub(super) fn open_folder(from: &OwnedFd, path: &Path, flags: OFlags, resolve: Resolve) -> Result<OwnedFd> {
     let flags = flags | OFlags::DIRECTORY | OFlags::CLOEXEC;
     match resolve {

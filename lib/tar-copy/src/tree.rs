@@ -12,6 +12,7 @@ use rustix::io::Errno;
 
 use super::pack::OpenSource;
 use super::placement::{Destination, Placement, Shape, choose_placement};
+use super::shift::Shift;
 use super::system::{self, FileHandle};
 use super::unpack::{ContainerRoot, UnpackTarget};
 use super::{CopyError, NAME_MAX, Resolve, io, shown};
@@ -24,6 +25,7 @@ const TEXT_MAX: u64 = 1 << 20;
 pub struct RootFolder {
     root: OwnedFd,
     resolve: Resolve,
+    shift: Shift,
     /// Lock that prevents another copy from writing to the same container. It is released together with this value.
     _held: Option<Box<dyn Debug + Send + Sync>>,
 }
@@ -107,6 +109,7 @@ pub fn local(path: &Path) -> Result<(RootFolder, String), CopyError> {
     let tree = RootFolder {
         root,
         resolve,
+        shift: Shift(0),
         _held: None,
     };
     Ok((tree, whole))
@@ -119,8 +122,16 @@ impl RootFolder {
         Self {
             root,
             resolve: Resolve::InRoot,
+            shift: Shift(0),
             _held: None,
         }
+    }
+
+    /// Declares that the container has only the IDs below `shift`, and that this process sees each higher by it. Archives and
+    /// options have the IDs of the container. 0 changes nothing.
+    pub fn shifted(mut self, shift: u32) -> Self {
+        self.shift = Shift(shift);
+        self
     }
 
     /// Keeps a lock until this value is dropped.
@@ -174,7 +185,7 @@ impl RootFolder {
         };
         let name = if shape.contents { "." } else { typed.name() };
         let root = self.root.try_clone().map_err(io("open the root folder"))?;
-        OpenSource::new(root, fd, stat, shape, name.into())
+        OpenSource::new(root, fd, stat, shape, name.into(), self.shift)
     }
 
     /// Opens the folder into which a copy is written, and decides the name of the copy there. `path` is the destination
@@ -237,7 +248,7 @@ impl RootFolder {
         } else {
             None
         };
-        Ok(UnpackTarget::new(folder, resolve, rename, container))
+        Ok(UnpackTarget::new(folder, resolve, rename, container, self.shift))
     }
 }
 

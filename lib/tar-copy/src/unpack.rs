@@ -11,6 +11,7 @@ use rustix::fs::{AtFlags, Dev, FileType, Gid, Mode, OFlags, RawMode, Timespec, T
 use rustix::io::Errno;
 use tar::{Entry, EntryType};
 
+use super::shift::Shift;
 use super::{CopyError, ENTRIES_MAX, NAME_MAX, Resolve, io, shown, system};
 
 /// Maximum size in bytes of an extension header of a tar archive. Such a header has long names (up to 4 KiB) or
@@ -60,6 +61,7 @@ pub struct UnpackTarget {
     /// keeps the path.
     rename: Option<OsString>,
     container: Option<ContainerRoot>,
+    shift: Shift,
 }
 
 /// The root of the container that has the destination folder. Links that leave this folder are followed from here.
@@ -77,12 +79,14 @@ impl UnpackTarget {
         resolve: Resolve,
         rename: Option<OsString>,
         container: Option<ContainerRoot>,
+        shift: Shift,
     ) -> Self {
         Self {
             folder,
             resolve,
             rename,
             container,
+            shift,
         }
     }
 
@@ -274,7 +278,26 @@ impl ExtendedHeader {
 /// # Errors
 /// [`CopyError::Path`] if an entry leads out of the folder; [`CopyError::Format`]; [`CopyError::Limit`];
 /// [`CopyError::Io`] if a file cannot be written.
-pub fn unpack(source: impl Read, target: &UnpackTarget, options: CopyOptions) -> Result<Outcome, CopyError> {
+pub fn unpack(
+    source: impl Read + Send,
+    target: &UnpackTarget,
+    options: CopyOptions,
+) -> Result<Outcome, CopyError> {
+    let Shift(root @ 1..) = target.shift else {
+        return unpack_here(source, target, options);
+    };
+    // Only the users of such a container can create files in it. So a thread becomes its root, and ends as that.
+    std::thread::scope(|scope| {
+        let thread = std::thread::Builder::new().spawn_scoped(scope, || {
+            system::act_as(root).map_err(io("create files as the root of the container"))?;
+            unpack_here(source, target, options)
+        });
+        let ended = thread.map_err(io("start a thread for the copy"))?.join();
+        ended.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    })
+}
+
+fn unpack_here(source: impl Read, target: &UnpackTarget, options: CopyOptions) -> Result<Outcome, CopyError> {
     let broken = |e: stdio::Error| CopyError::Format(e.to_string());
     let mut archive = tar::Archive::new(source);
     let mut work = Unpacker {
@@ -347,14 +370,19 @@ impl Unpacker<'_> {
             tv_sec: i64::try_from(header.mtime().unwrap_or(0)).unwrap_or(0),
             tv_nsec: 0,
         };
+        let shift = self.target.shift;
+        let capability = before.capability.take().filter(|_| self.options.privileges);
         Ok(FileAttributes {
-            owner: (Uid::from_raw(uid), Gid::from_raw(gid)),
+            owner: (
+                Uid::from_raw(shift.outside(uid)?),
+                Gid::from_raw(shift.outside(gid)?),
+            ),
             mode: Mode::from(RawMode::try_from(header.mode().map_err(wrong)? & kept).expect("12 bits fit")),
             times: Timestamps {
                 last_access: at,
                 last_modification: at,
             },
-            capability: before.capability.take().filter(|_| self.options.privileges),
+            capability: capability.map(|value| shift.capability_outside(value)),
         })
     }
 

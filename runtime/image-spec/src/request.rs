@@ -51,6 +51,9 @@ pub struct BuildRequest {
     pub without_host_keys: bool,
     /// Whether steps are refused that connect from the network of this host.
     pub without_host_network: bool,
+    /// Builds with different numbers share no cached step and no cache mount. Unless it is 0, the build reads only the images of
+    /// [`Self::needs`], which its client can judge beforehand.
+    pub cache_scope: u64,
 }
 
 impl BuildRequest {

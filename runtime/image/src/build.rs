@@ -155,7 +155,7 @@ pub enum BuildSource {
     },
     /// An empty file system in memory.
     Memory {
-        /// Maximum size in bytes. 0 means the default limit of the kernel.
+        /// Maximum size in bytes. 0 means the default of the host.
         size: u64,
     },
     /// A socket that leads to an SSH agent of the user.

@@ -44,6 +44,8 @@ pub struct EndpointConfig {
     /// Whether programs of the container may listen at port 53 of all addresses. The kernel then tracks the connections in its namespace,
     /// which takes time. Only the first attachment of a container decides this.
     pub frees_dns_port: bool,
+    /// Whether the namespace belongs to a new user namespace. Only the first attachment of a container decides this.
+    pub own_users: bool,
 }
 
 /// The address of a container in one network.
@@ -147,7 +149,7 @@ impl Containers {
         let path = self.folder.join(&endpoint.id);
         let is_new = !namespace::exists(&path);
         if is_new {
-            self.make_namespace(&path)?;
+            self.make_namespace(&path, endpoint.own_users)?;
         }
         let result = self.connect(endpoint, &path, is_new);
         if result.is_err() && is_new {
@@ -157,10 +159,16 @@ impl Containers {
     }
 
     /// Creates the namespace in this thread, because a new thread for each container would take longer.
-    fn make_namespace(&self, path: &Path) -> Result<(), NetError> {
+    fn make_namespace(&self, path: &Path, own_users: bool) -> Result<(), NetError> {
         let _ = sys::drop_namespace(path);
         let made = fs::create_dir_all(&self.folder)
-            .and_then(|()| sys::enter_new())
+            .and_then(|()| {
+                if own_users {
+                    sys::enter(&userns::new_network()?.into())
+                } else {
+                    sys::enter_new()
+                }
+            })
             .and_then(|()| sys::keep_namespace(path));
         sys::enter(&self.settings.dataplane).map_err(failed_to("return to the dataplane's namespace"))?;
         made.map_err(failed_to("make the container's namespace"))

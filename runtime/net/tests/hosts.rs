@@ -645,6 +645,7 @@ fn speaks_as_a_member(ip: fn(u8, u8) -> IpAddr, host_ip: fn(u8) -> IpAddr) {
     };
     let grown = EndpointConfig {
         frees_dns_port: false,
+        own_users: false,
         mac: None,
         id: "both".into(),
         addresses: vec![address(ip(0, 2), &[0, 2], true), address(ip(1, 2), &[1], false)],

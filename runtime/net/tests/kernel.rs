@@ -121,6 +121,7 @@ impl Bed {
     async fn attach_with(&self, id: &str, address: IpAddr, upstream: Vec<SocketAddr>) -> PathBuf {
         let endpoint = EndpointConfig {
             frees_dns_port: false,
+            own_users: false,
             mac: None,
             id: id.into(),
             addresses: vec![EndpointAddress {
@@ -324,6 +325,7 @@ async fn connections_are_spread_evenly_over_any_number_of_backends() {
     };
     let all = EndpointConfig {
         frees_dns_port: false,
+        own_users: false,
         mac: None,
         id: "all".into(),
         addresses: (1..=MOST).map(|n| address(ip(n))).collect(),

@@ -2,7 +2,7 @@
 
 use std::path::{Component, Path};
 
-use super::ContainerConfig;
+use super::{ContainerConfig, MountSource, NamespaceOf};
 
 /// Maximum size in bytes of the program arguments and environment variables together. The kernel allows 2 MiB
 /// (execve(2)).
@@ -72,7 +72,7 @@ impl ContainerConfig {
             ));
         }
         for mount in &self.mounts {
-            if let super::MountSource::Beneath { path, .. } = &mount.source
+            if let MountSource::Beneath { path, .. } = &mount.source
                 && std::path::Path::new(path).is_absolute()
             {
                 return Err(format!(
@@ -100,7 +100,33 @@ impl ContainerConfig {
         for target in targets.chain(Some(&self.cwd).filter(|c| !c.is_empty())) {
             check_target(target)?;
         }
-        Ok(())
+        match self.needs_users_of_host().filter(|_| self.own_users) {
+            Some(what) => Err(format!(
+                "a container with a user namespace cannot have {what}: remove one of the two"
+            )),
+            None => Ok(()),
+        }
+    }
+
+    /// Names a setting that does not work in a user namespace.
+    fn needs_users_of_host(&self) -> Option<&'static str> {
+        let joins_host =
+            [self.pid, self.ipc].contains(&NamespaceOf::Host) || self.uts_of_host || self.cgroups_of_host;
+        let has_devices = !(self.devices.is_empty() && self.device_rules.is_empty() && self.hooks.is_empty());
+        // Later mounts would not be mapped.
+        let propagates = self
+            .mounts
+            .iter()
+            .any(|mount| matches!(mount.source, MountSource::Propagated { .. }));
+        let settings = [
+            (self.privileged, "the privileged mode"),
+            (joins_host, "a namespace of the host"),
+            (has_devices, "devices"),
+            (propagates, "a mount with propagation"),
+        ];
+        settings
+            .into_iter()
+            .find_map(|(is_set, what)| is_set.then_some(what))
     }
 }
 
@@ -141,7 +167,7 @@ fn check_target(target: &str) -> Result<(), String> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{MountConfig, MountSource, TmpfsOptions};
+    use super::super::{MountConfig, TmpfsOptions};
     use super::*;
 
     #[test]

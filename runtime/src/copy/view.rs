@@ -53,7 +53,10 @@ impl Runtime {
         if !state_dir::alive(running.pid, running.pid_start) {
             return Err(failed("the container has just ended: try again".into()));
         }
-        Ok(Some(RootFolder::new(root.map_err(|e| failed(e.to_string()))?)))
+        let root = RootFolder::new(root.map_err(|e| failed(e.to_string()))?);
+        Ok(Some(
+            root.shifted(self.shift(id).map_err(|e| failed(e.to_string()))?),
+        ))
     }
 
     /// Like [`Self::tree`], but a container that does not run gets these mounts for the time of the copy. Its file systems in memory

@@ -19,6 +19,7 @@ use serde_json::json;
 use crate::config::{FileMount, MountConfig, MountSource};
 use crate::filesystem::empty_mounts;
 use crate::filesystem::layered_mount::LayeredMount;
+use crate::filesystem::mapped;
 use crate::filesystem::mounts::{
     Step, at, attach, clone_beneath, clone_tree, detach, file_system, folder_fd, open, reopen, resolve,
 };
@@ -29,10 +30,10 @@ use crate::state::state_dir;
 use crate::sys;
 
 /// Builds the root file system of a container and makes it the root of this process.
-pub(crate) fn enter(plan: &RootfsPlan, mut given: GivenMounts) -> Step {
+pub(crate) fn enter(plan: &RootfsPlan, mut given: GivenMounts, users: Option<BorrowedFd<'_>>) -> Step {
     match given.empty_mounts.take() {
         Some(namespace) => enter_from_empty(plan, given, namespace),
-        None => enter_from_host(plan, given),
+        None => enter_from_host(plan, given, users),
     }
 }
 
@@ -52,12 +53,15 @@ fn enter_from_empty(plan: &RootfsPlan, given: GivenMounts, namespace: OwnedFd) -
 }
 
 /// Builds the root in the copy of the host's mount namespace that this process has.
-fn enter_from_host(plan: &RootfsPlan, given: GivenMounts) -> Step {
+fn enter_from_host(plan: &RootfsPlan, given: GivenMounts, users: Option<BorrowedFd<'_>>) -> Step {
     // Propagated mounts must be cloned before the next step, which separates the mounts of this process from the
     // host.
     let mut following = plan.mounts.iter().map(follows).collect::<Result<Vec<_>, _>>()?;
     let nothing = MountPropagationFlags::PRIVATE | MountPropagationFlags::REC;
     rustix::mount::mount_change("/", nothing).map_err(at("separate the mounts from the host"))?;
+    if let Some(users) = users {
+        following = mapped::prepare(plan, users)?;
+    }
     let root = overlay(plan)?;
     if !plan.hooks.is_empty() {
         unless_exists(std::fs::DirBuilder::new().mode(0o755).create(&plan.target))
@@ -315,7 +319,10 @@ pub(crate) fn place(root: BorrowedFd<'_>, mount: &MountConfig, following: Option
             };
             bind(root, mount, &tree, &source, *recursive)
         }
-        MountSource::Beneath { folder, path } => bind(root, mount, &clone_beneath(folder, path)?, path, true),
+        MountSource::Beneath { folder, path } => {
+            let tree = following.map_or_else(|| clone_beneath(folder, path), Ok)?;
+            bind(root, mount, &tree, path, true)
+        }
         MountSource::Layers {
             layers,
             path,

@@ -68,7 +68,7 @@ pub(crate) fn mount_system(
     put(dev, "/dev")?;
     more_devices(root, &plan.devices)?;
     match given.terminals {
-        None => put(terminal::new_file_system()?, "/dev/pts")?,
+        None => put(terminal::new_file_system(plan.shift)?, "/dev/pts")?,
         Some(own) => {
             put(own, "/dev/pts")?;
             show_console(root, rustix::stdio::stdin())?;

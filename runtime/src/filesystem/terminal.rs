@@ -29,9 +29,10 @@ impl Terminal {
     }
 }
 
-/// Creates a file system for terminals (devpts). It is not mounted at a path yet.
-pub(crate) fn new_file_system() -> Result<OwnedFd, String> {
-    let options = [("mode", "0620"), ("ptmxmode", "0666"), ("gid", "5")];
+/// Creates a file system for terminals (devpts). It is not mounted at a path yet. `shift` is the host's ID of the container's root.
+pub(crate) fn new_file_system(shift: u32) -> Result<OwnedFd, String> {
+    let group = (shift + 5).to_string();
+    let options = [("mode", "0620"), ("ptmxmode", "0666"), ("gid", &group)];
     let no_exec = MountAttrFlags::MOUNT_ATTR_NOSUID | MountAttrFlags::MOUNT_ATTR_NOEXEC;
     file_system("devpts", &options, no_exec)
 }

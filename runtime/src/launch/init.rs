@@ -14,7 +14,7 @@ use crate::filesystem::rootfs;
 use crate::filesystem::system_mounts::GivenMounts;
 use crate::launch::launch_failure::{LaunchFailure, NOT_FOUND};
 use crate::launch::small_init;
-use crate::plan::{JoinPlan, LaunchPlan, ProcessPlan};
+use crate::plan::{JoinPlan, LaunchPlan, ProcessPlan, host_id};
 use crate::privileges::apparmor;
 use crate::privileges::capabilities;
 use crate::privileges::seccomp::Filter;
@@ -34,10 +34,11 @@ const FILES: (u64, u64) = (1024, 524_288);
 pub(crate) fn run(
     plan: &LaunchPlan,
     given: GivenMounts,
+    users: Option<BorrowedFd<'_>>,
     report: OwnedFd,
     filter: &mut Option<Filter>,
 ) -> (LaunchFailure, OwnedFd) {
-    if let Err(problem) = prepare(plan, given) {
+    if let Err(problem) = prepare(plan, given, users) {
         return (problem.into(), report);
     }
     if plan.init {
@@ -54,10 +55,10 @@ pub(crate) fn run(
         }
     }
     let init = plan.init.then(|| report.as_fd());
-    (become_program(&plan.process, filter, init), report)
+    (become_program(&plan.process, users, filter, init), report)
 }
 
-fn prepare(plan: &LaunchPlan, given: GivenMounts) -> Result<(), String> {
+fn prepare(plan: &LaunchPlan, given: GivenMounts, users: Option<BorrowedFd<'_>>) -> Result<(), String> {
     cgroup::enter(&plan.cgroups)?;
     let has_network = matches!(plan.network, NetworkNamespace::New);
     prepare_namespaces(
@@ -72,7 +73,7 @@ fn prepare(plan: &LaunchPlan, given: GivenMounts) -> Result<(), String> {
         fs::write("/proc/self/oom_score_adj", plan.oom_score_adj.to_string())
             .map_err(|e| format!("cannot set the OOM score adjustment: {e}"))?;
     }
-    rootfs::enter(&plan.rootfs, given)?;
+    rootfs::enter(&plan.rootfs, given, users)?;
     for (key, value) in &plan.sysctls {
         let file = format!("/proc/sys/{}", key.replace('.', "/"));
         fs::write(&file, value)
@@ -111,10 +112,11 @@ pub(crate) fn prepare_namespaces(
 /// errors, an init process runs the program. Returns only after an error.
 pub(crate) fn become_program(
     process: &ProcessPlan,
+    users: Option<BorrowedFd<'_>>,
     filter: &mut Option<Filter>,
     init: Option<BorrowedFd<'_>>,
 ) -> LaunchFailure {
-    match take_on(process, filter, init) {
+    match take_on(process, users, filter, init) {
         Ok(never) => match never {},
         Err(problem) => problem,
     }
@@ -124,9 +126,11 @@ enum Never {}
 
 fn take_on(
     process: &ProcessPlan,
+    users: Option<BorrowedFd<'_>>,
     filter: &mut Option<Filter>,
     init: Option<BorrowedFd<'_>>,
 ) -> Result<Never, LaunchFailure> {
+    let parent_dies = sys::parent_death_signal();
     apparmor::apply_at_exec(&process.apparmor)?;
     if !process.ulimits.iter().any(|l| l.resource == libc::RLIMIT_NOFILE) {
         default_files(FILES.0).map_err(at("set the limit of open files"))?;
@@ -170,10 +174,19 @@ fn take_on(
     let bits = |numbers: &[u8]| numbers.iter().fold(0u64, |set, c| set | 1 << c);
     let kept = bits(&process.capabilities);
     let of_file = kept & bits(&process.file_capabilities);
+    rootfs::work_in(&process.cwd)?;
+    own_stdio(host_id(ids.uid, process.shift())?);
+    if let Some(users) = users {
+        for gid in &groups {
+            host_id(*gid, process.shift())?;
+        }
+        // Until it sets its user, this process is the root of the host, which others in the namespace must not trace.
+        sys::hide();
+        // This fills the bounding set again, so it comes before the limit.
+        sys::setns(users, libc::CLONE_NEWUSER).map_err(at("enter the user namespace"))?;
+    }
     // A daemon without CAP_SETPCAP cannot change the bounding set.
     let _ = capabilities::limit(kept);
-    rootfs::work_in(&process.cwd)?;
-    own_stdio(ids.uid);
     if process.no_new_privileges {
         sys::prctl(libc::PR_SET_NO_NEW_PRIVS, 1).map_err(at("forbid new privileges"))?;
     }
@@ -185,7 +198,6 @@ fn take_on(
     if let Some(Filter { flags, program }) = filter {
         sys::load_filter(program, *flags).map_err(at("load the filter for system calls (seccomp)"))?;
     }
-    let parent_dies = sys::parent_death_signal();
     sys::set_ids(ids.uid, ids.gid, &groups).map_err(at("set the user"))?;
     // Users other than root start without capabilities, as in Docker.
     let effective = if ids.uid == 0 { kept } else { 0 };

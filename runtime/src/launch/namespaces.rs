@@ -18,6 +18,8 @@ pub(crate) struct Namespaces {
     pub(crate) new: u64,
     /// The folder /dev/shm of the host or of another container. `None`: the container gets its own.
     pub(crate) shared_memory: Option<OwnedFd>,
+    /// The user namespace. `None`: the container has the users of the host.
+    pub(crate) users: Option<OwnedFd>,
 }
 
 /// Joins the existing namespaces of the plan. New child processes of this process are in them. Without `copies_mounts`, the
@@ -28,7 +30,12 @@ pub(crate) fn join(plan: &LaunchPlan, copies_mounts: bool) -> Result<Namespaces,
     if plan.hostname.is_some() {
         new |= libc::CLONE_NEWUTS;
     }
+    let own_users = plan.process.own_users;
     match &plan.network {
+        NetworkNamespace::New if own_users => {
+            let network = userns::new_network().map_err(at("create a user namespace"))?;
+            sys::setns(network.as_fd(), libc::CLONE_NEWNET).map_err(at("join the network namespace"))?;
+        }
         NetworkNamespace::New => new |= libc::CLONE_NEWNET,
         NetworkNamespace::Path(path) => {
             let file =
@@ -37,6 +44,7 @@ pub(crate) fn join(plan: &LaunchPlan, copies_mounts: bool) -> Result<Namespaces,
                 .map_err(at(format!("join the network namespace {}", path.display())))?;
         }
     }
+    let users = own_users.then(|| users_of("self")).transpose()?;
     match plan.ipc {
         JoinPlan::New => new |= libc::CLONE_NEWIPC,
         JoinPlan::Host => shared_memory = Some(shared_memory_here()?),
@@ -58,7 +66,15 @@ pub(crate) fn join(plan: &LaunchPlan, copies_mounts: bool) -> Result<Namespaces,
     Ok(Namespaces {
         new: u64::try_from(new).unwrap_or(0),
         shared_memory,
+        users,
     })
+}
+
+/// Opens the user namespace that owns the network of a process. It is never that of the host.
+pub(crate) fn users_of(process: &str) -> Result<OwnedFd, String> {
+    fs::File::open(format!("/proc/{process}/ns/net"))
+        .and_then(|network| userns::owner_of(network.as_fd()))
+        .map_err(at("open the user namespace of the container"))
 }
 
 fn owner(pid: u32, start: u64) -> Result<OwnedFd, String> {

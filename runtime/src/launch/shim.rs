@@ -72,7 +72,11 @@ fn launch(plan: &LaunchPlan, empty_mounts: Option<OwnedFd>) -> Result<Child, Lau
     // In a separate session, signals to the terminal or process group of the daemon do not reach the shim.
     let _ = rustix::process::setsid();
     cgroup::make(&plan.cgroups)?;
-    let Namespaces { new, shared_memory } = namespaces::join(plan, empty_mounts.is_none())?;
+    let Namespaces {
+        new,
+        shared_memory,
+        users,
+    } = namespaces::join(plan, empty_mounts.is_none())?;
     let (report_in, report_out) =
         rustix::pipe::pipe_with(rustix::pipe::PipeFlags::CLOEXEC).map_err(step("create a pipe"))?;
     let stdio = Stdio::make(plan)?;
@@ -87,7 +91,13 @@ fn launch(plan: &LaunchPlan, empty_mounts: Option<OwnedFd>) -> Result<Child, Lau
                         shared_memory,
                         empty_mounts,
                     };
-                    init::run(plan, given, report_out, &mut filter)
+                    init::run(
+                        plan,
+                        given,
+                        users.as_ref().map(AsFd::as_fd),
+                        report_out,
+                        &mut filter,
+                    )
                 }
                 Err(e) => (
                     format!("cannot connect standard input and output of the container: {e}").into(),
@@ -132,7 +142,7 @@ impl Stdio {
     fn make(plan: &LaunchPlan) -> Result<Self, String> {
         let step = |e: rustix::io::Errno| format!("cannot create standard input and output: {e}");
         if plan.tty {
-            let terminals = terminal::new_file_system()?;
+            let terminals = terminal::new_file_system(plan.rootfs.shift)?;
             let (ours, theirs) = terminal::open_pair(terminals.as_fd()).map_err(step)?;
             let copy = |fd: &OwnedFd| rustix::io::fcntl_dupfd_cloexec(fd, 3).map_err(step);
             Terminal::new(copy(&ours)?).resize(SIZE.0, SIZE.1);

@@ -22,6 +22,7 @@ use tokio::process::{Child, Command};
 use crate::filesystem::terminal::{self, Terminal};
 use crate::launch::init;
 use crate::launch::launch_failure::{LaunchFailure, NOT_RUN};
+use crate::launch::namespaces;
 use crate::operations::attach::{self, ClientOutput, ClientStreams};
 use crate::operations::container::Runtime;
 use crate::operations::error::ExecError;
@@ -500,6 +501,11 @@ fn run(order: Option<PathBuf>) -> Result<i32, LaunchFailure> {
     }
     let pidfd = sys::pidfd_open(order.pid)
         .map_err(|e| format!("cannot find the first process of the container: {e}"))?;
+    let users = order
+        .process
+        .own_users
+        .then(|| namespaces::users_of(&order.pid.to_string()));
+    let users = users.transpose()?;
     let kinds = libc::CLONE_NEWPID
         | libc::CLONE_NEWNS
         | libc::CLONE_NEWIPC
@@ -524,7 +530,9 @@ fn run(order: Option<PathBuf>) -> Result<i32, LaunchFailure> {
             }
             // Only the start of a container makes its working directory.
             let problem = match fs::metadata(&order.process.cwd) {
-                Ok(_) => init::become_program(&order.process, &mut filter, None),
+                Ok(_) => {
+                    init::become_program(&order.process, users.as_ref().map(AsFd::as_fd), &mut filter, None)
+                }
                 Err(error) => LaunchFailure::of_folder(&order.process.cwd, &error),
             };
             problem.send(report_out);

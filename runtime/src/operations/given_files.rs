@@ -13,6 +13,7 @@ use rustix::mount::OpenTreeFlags;
 use crate::config::FileMount;
 use crate::filesystem::rootfs::FILE_STORE;
 use crate::operations::container::Runtime;
+use crate::plan::host_id;
 use crate::state::process_handle::open_process;
 use crate::state::run_record;
 use crate::sys;
@@ -47,6 +48,10 @@ impl Runtime {
     ) -> io::Result<()> {
         // One renewal would remove the unfinished file of another.
         static WRITER: Mutex<()> = Mutex::new(());
+        let (shift, mut files) = (self.shift(id)?, files.to_vec());
+        for owner in files.iter_mut().flat_map(|file| [&mut file.uid, &mut file.gid]) {
+            *owner = host_id(*owner, shift).map_err(io::Error::other)?;
+        }
         let Some(folder) = folder else {
             return files
                 .iter()
@@ -74,7 +79,7 @@ impl Runtime {
             match mounted {
                 Ok(given) => given.renew(file)?,
                 // Only the files of the start are mounts.
-                Err(_) => write_plain(&root, path, file)?,
+                Err(_) => write_plain(&root, path, file, shift)?,
             }
         }
         Ok(())
@@ -186,14 +191,15 @@ fn remove_others(folder: &Path, kept: &[PathBuf], spared: &[PathBuf]) -> io::Res
     Ok(())
 }
 
-/// Makes or replaces the file at `path` below `root` in one step.
-fn write_plain(root: &Path, path: &Path, file: &FileMount) -> io::Result<()> {
+/// Makes or replaces the file at `path` below `root` in one step. New folders belong to `owner`.
+fn write_plain(root: &Path, path: &Path, file: &FileMount, owner: u32) -> io::Result<()> {
     if fs::read(path).is_ok_and(|content| content == file.content) {
         return set_access(path, file);
     }
     let missing = Vec::from_iter(path.ancestors().skip(1).take_while(|above| !above.exists()));
     for folder in missing.into_iter().rev() {
         fs::create_dir(folder)?;
+        std::os::unix::fs::chown(folder, Some(owner), Some(owner))?;
         fs::set_permissions(folder, fs::Permissions::from_mode(0o755))?;
     }
     let (mut unfinished, out) = files::TemporaryFile::create(root.join(".rswarm-new"), 0o600)?;

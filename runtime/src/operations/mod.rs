@@ -13,6 +13,7 @@ pub(crate) mod given_files;
 pub(crate) mod hold;
 pub(crate) mod jail;
 pub(crate) mod leases;
+pub(crate) mod own_users;
 pub(crate) mod probe_end;
 pub(crate) mod processes;
 pub(crate) mod update;

@@ -62,7 +62,12 @@ impl Runtime {
             .tree(id, false)
             .ok()
             .and_then(|tree| tree.text("/etc/passwd"));
-        let mut all = list(&identity.cgroups, running.pid, &passwd.unwrap_or_default());
+        let mut all = list(
+            &identity.cgroups,
+            running.pid,
+            &passwd.unwrap_or_default(),
+            identity.process.shift(),
+        );
         // Arguments may contain the values of secrets, and people may list processes who must not read those.
         if identity.process.has_private_env {
             for process in &mut all {
@@ -74,7 +79,7 @@ impl Runtime {
 }
 
 /// Lists the processes in the cgroup of a container, sorted by PID. `first` is the first process of the container.
-fn list(plan: &CgroupPlan, first: u32, passwd: &str) -> Vec<Process> {
+fn list(plan: &CgroupPlan, first: u32, passwd: &str, shift: u32) -> Vec<Process> {
     let boot_ms = boot_ms();
     let namespace = |pid: u32| fs::read_link(format!("/proc/{pid}/ns/pid")).ok();
     let inside = namespace(first);
@@ -98,6 +103,7 @@ fn list(plan: &CgroupPlan, first: u32, passwd: &str) -> Vec<Process> {
             let text = |name: &str| read(name).map(|b| String::from_utf8_lossy(&b).into_owned());
             let command = read("cmdline").unwrap_or_default();
             let mut process = parse(&text("stat")?, &text("status")?, &command, boot_ms)?;
+            process.uid = process.uid.saturating_sub(shift);
             process.user = user(passwd, process.uid).unwrap_or_default().to_owned();
             Some(process)
         })

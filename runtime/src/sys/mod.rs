@@ -187,6 +187,16 @@ pub(crate) fn mount_propagation(mount: BorrowedFd<'_>, recursive: bool, kind: u6
     mount_set(mount, recursive, &change)
 }
 
+/// Maps the owners of a detached mount, and of all mounts below it, into a user namespace.
+pub(crate) fn mount_mapped(mount: BorrowedFd<'_>, users: BorrowedFd<'_>) -> io::Result<()> {
+    let change = MountAttr {
+        set: libc::MOUNT_ATTR_IDMAP,
+        userns: users.as_raw_fd().cast_unsigned().into(),
+        ..MountAttr::default()
+    };
+    mount_set(mount, true, &change)
+}
+
 /// Changes the attributes of a mount (mount_setattr(2)).
 fn mount_set(mount: BorrowedFd<'_>, recursive: bool, attr: &MountAttr) -> io::Result<()> {
     let flags = libc::AT_EMPTY_PATH | if recursive { libc::AT_RECURSIVE } else { 0 };
@@ -251,6 +261,15 @@ pub(crate) fn set_ids(uid: u32, gid: u32, groups: &[u32]) -> io::Result<()> {
     // SAFETY: takes integers.
     check(unsafe { libc::syscall(libc::SYS_setresuid, uid, uid, uid) })?;
     Ok(())
+}
+
+/// Sets the user and group with which this thread accesses files (setfsuid(2)). It loses its effective capabilities for files.
+pub(crate) fn set_file_ids(id: u32) {
+    // SAFETY: both calls take an integer, and report no errors.
+    unsafe {
+        libc::setfsgid(id);
+        libc::setfsuid(id);
+    }
 }
 
 /// Sets the Linux capabilities of this process (capset(2)). Each bit stands for the capability with this number.

@@ -208,6 +208,7 @@ async fn network(trials: &mut Trials) -> Result<Vec<String>, String> {
     let address = Ipv4Addr::new(10, 255, 255, 2).into();
     let endpoint = EndpointConfig {
         frees_dns_port: false,
+        own_users: false,
         mac: None,
         id: NAME.into(),
         addresses: vec![EndpointAddress {

@@ -2,9 +2,10 @@
 //!
 //! If the cache is lost, the next builds run all steps again.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
@@ -39,6 +40,14 @@ pub(crate) struct StepResult {
 pub(crate) struct BuildCache {
     store: ImageStore,
     folders: PathBuf,
+    /// The scope in which steps and folders are looked up and stored.
+    scope: u64,
+}
+
+/// The scope of the folder of a cache mount is the extension of its name.
+fn scope_of(folder: &Path) -> u64 {
+    let scope = folder.extension().and_then(|text| text.to_str()?.parse().ok());
+    scope.unwrap_or(0)
 }
 
 impl BuildCache {
@@ -47,12 +56,34 @@ impl BuildCache {
         Self {
             store: store.clone(),
             folders: store.root().join("build-cache"),
+            scope: 0,
         }
+    }
+
+    /// Returns the cache for the builds of one scope.
+    pub(crate) fn within(self, scope: u64) -> Self {
+        Self { scope, ..self }
+    }
+
+    /// The scopes that have a step or a folder.
+    pub(crate) fn scopes(&self) -> BTreeSet<u64> {
+        let steps = self.store.index().all::<StepNote>(NoteKind::Step);
+        let mut scopes = BTreeSet::from_iter(steps.iter().map(|(_, note)| note.scope));
+        scopes.extend(self.mounted_folders().iter().map(|path| scope_of(path)));
+        scopes
+    }
+
+    fn note_name(&self, key: StepKey) -> Vec<u8> {
+        let mut name = key.0.to_vec();
+        if self.scope != 0 {
+            name.extend(self.scope.to_le_bytes());
+        }
+        name
     }
 
     /// Returns the cached result of a build step; `None` if the cache has no result for this key.
     pub(crate) fn find(&self, key: StepKey) -> Option<StepResult> {
-        let note: StepNote = self.store.index().get(NoteKind::Step, &key.0)?;
+        let note: StepNote = self.store.index().get(NoteKind::Step, &self.note_name(key))?;
         let result = StepResult {
             layer: note.layer,
             time: note.time,
@@ -69,14 +100,15 @@ impl BuildCache {
             layer: result.layer.clone(),
             time: result.time,
             used_ms: now_ms(),
+            scope: self.scope,
         };
-        self.store.index().put(NoteKind::Step, &key.0, &note);
+        self.store.index().put(NoteKind::Step, &self.note_name(key), &note);
     }
 
-    /// Removes all results of build steps, and all cache folders that no running step uses. Returns the layers of the
-    /// steps, and the total size of the removed folders in bytes.
-    pub(crate) fn clear(&self) -> io::Result<(Vec<String>, u64)> {
-        let layers = self.forget(|_| true);
+    /// Removes the results of build steps of some scopes, and their cache folders that no running step uses. Returns the layers
+    /// that no other cached step has, and the total size of the removed folders in bytes.
+    pub(crate) fn clear(&self, scopes: impl Fn(u64) -> bool) -> io::Result<(Vec<String>, u64)> {
+        let layers = self.forget(|note| scopes(note.scope));
         let in_use = IN_USE.lock();
         let mut bytes = 0;
         let entries = match fs::read_dir(&self.folders) {
@@ -85,7 +117,7 @@ impl BuildCache {
         };
         for entry in entries {
             let path = entry?.path();
-            if in_use.iter().all(|(used, _)| *used != path) {
+            if scopes(scope_of(&path)) && in_use.iter().all(|(used, _)| *used != path) {
                 bytes += bytes_below(&path);
                 fs::remove_dir_all(&path)?;
             }
@@ -98,23 +130,22 @@ impl BuildCache {
     pub(crate) fn expire(&self, unused: Duration) -> Vec<String> {
         let unused = u64::try_from(unused.as_millis()).unwrap_or(u64::MAX);
         let since = now_ms().saturating_sub(unused);
-        let mut expired = self.forget(|note| note.used_ms < since);
-        if !expired.is_empty() {
-            let known = self.store.layers_of_steps();
-            expired.retain(|layer| !known.contains(layer));
-        }
-        expired
+        self.forget(|note| note.used_ms < since)
     }
 
     fn forget(&self, which: impl Fn(&StepNote) -> bool) -> Vec<String> {
         let index = self.store.index();
         let all = index.all::<StepNote>(NoteKind::Step);
         let gone = all.into_iter().filter(|(_, note)| which(note));
-        gone.filter_map(|(key, note)| {
+        let mut layers = Vec::from_iter(gone.filter_map(|(key, note)| {
             index.remove(NoteKind::Step, &key);
             note.layer
-        })
-        .collect()
+        }));
+        if !layers.is_empty() {
+            let known = self.store.layers_of_steps();
+            layers.retain(|layer| !known.contains(layer));
+        }
+        layers
     }
 
     /// Returns the folders of all cache mounts.
@@ -156,6 +187,10 @@ impl BuildCache {
         cancelled: &dyn Fn() -> bool,
     ) -> Result<CacheFolder, String> {
         let hash = Sha256::of(id).hex();
+        let end = match self.scope {
+            0 => String::new(),
+            scope => format!(".{scope}"),
+        };
         let mut in_use = IN_USE.lock();
         let path = loop {
             let count = if sharing == Sharing::Private {
@@ -164,7 +199,7 @@ impl BuildCache {
                 1
             };
             let free = (0..count)
-                .map(|n| self.folders.join(format!("{hash}-{n}")))
+                .map(|n| self.folders.join(format!("{hash}-{n}{end}")))
                 .find(|path| {
                     let mut users = in_use.iter().filter(|(p, _)| p == path);
                     users.all(|(_, other)| sharing == Sharing::Shared && *other == Sharing::Shared)

@@ -128,7 +128,11 @@ impl ImageStore {
         };
         let parsed = dockerfile::parse(&text).map_err(|m| PlanError::mistakes(file, m))?;
         let options = request.plan_options()?;
-        let cache = BuildCache::of(self);
+        let cache = BuildCache::of(self).within(request.cache_scope);
+        let announced = match request.cache_scope {
+            0 => None,
+            _ => Some(request.needs(&text)?.images),
+        };
         let mut build = Build {
             store: self,
             host,
@@ -143,7 +147,7 @@ impl ImageStore {
             numbers: AtomicU32::new(1),
             folders: AtomicU32::new(0),
         };
-        let plan = build.plan(&parsed, &options)?;
+        let plan = build.plan(&parsed, &options, announced.as_ref())?;
         let built = build.stages(&plan)?;
         build.finish(&plan, built, &tags)
     }
@@ -155,11 +159,12 @@ fn rfc3339(seconds: i64) -> Option<String> {
 }
 
 impl Build<'_> {
-    /// Creates the plan. Repeats it until all images that it needs were found.
+    /// Creates the plan. Repeats it until all images that it needs were found. If images were `announced`, it reads no other.
     fn plan(
         &mut self,
         file: &dockerfile::Dockerfile,
         options: &PlanOptions,
+        announced: Option<&BTreeSet<String>>,
     ) -> Result<BuildPlan, BuildError> {
         let mut bases = BTreeMap::new();
         loop {
@@ -167,6 +172,12 @@ impl Build<'_> {
                 PlanResult::Ready(plan) => return Ok(plan),
                 PlanResult::Needs(images) => {
                     for image in images {
+                        if announced.is_some_and(|names| !names.contains(&image.name)) {
+                            return Err(BuildError::Request(format!(
+                                "a base image adds the image {} to the build, which this stack may not do: name that image in the Dockerfile itself",
+                                image.name
+                            )));
+                        }
                         let base = match self.look_up(&image) {
                             Ok(document) => {
                                 let config = document.config.clone().unwrap_or_default();

@@ -13,6 +13,19 @@ impl ImageStore {
     /// # Errors
     /// [`StoreError::Io`] when a file cannot be removed; [`StoreError::UnknownLayersInUse`] if the layers had to stay.
     pub fn prune_builds(&self) -> Result<u64, StoreError> {
+        Ok(self.prune_build_scopes(|_| true)? + self.remove_contexts(Duration::ZERO))
+    }
+
+    /// Returns the cache scopes of which the build cache has something, without the common scope 0.
+    pub fn build_scopes(&self) -> BTreeSet<u64> {
+        BuildCache::of(self).scopes().split_off(&1)
+    }
+
+    /// Like [`Self::prune_builds`], but only for some cache scopes. Build contexts stay.
+    ///
+    /// # Errors
+    /// Those of [`Self::prune_builds`].
+    pub fn prune_build_scopes(&self, scopes: impl Fn(u64) -> bool) -> Result<u64, StoreError> {
         let at = |source| StoreError::Io {
             path: self.root().display().to_string(),
             source,
@@ -20,8 +33,8 @@ impl ImageStore {
         // A prune that cannot delete layers changes nothing.
         self.needed_layers()?;
         let cache = BuildCache::of(self);
-        let (layers, folders) = cache.clear().map_err(at)?;
-        Ok(self.remove_contexts(Duration::ZERO) + folders + self.remove_unused(layers)?)
+        let (layers, folders) = cache.clear(scopes).map_err(at)?;
+        Ok(folders + self.remove_unused(layers)?)
     }
 
     /// Like [`Self::prune_builds`], but only for what no build has used for the duration `unused`. Folders of cache mounts stay.

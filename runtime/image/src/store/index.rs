@@ -63,6 +63,9 @@ pub(crate) struct StepNote {
     /// Time when a build last used this result, in milliseconds since 1970.
     #[prost(uint64, tag = "3")]
     pub(crate) used_ms: u64,
+    /// The cache scope of the build.
+    #[prost(uint64, tag = "4")]
+    pub(crate) scope: u64,
 }
 
 /// A note that tells which layer a packed layer contains.

@@ -163,6 +163,7 @@ mod tests {
         for address in [first, second] {
             let endpoint = EndpointConfig {
                 frees_dns_port: false,
+                own_users: false,
                 mac: None,
                 id: address.to_string(),
                 addresses: vec![EndpointAddress {

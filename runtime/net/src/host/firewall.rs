@@ -360,6 +360,7 @@ mod tests {
         let address: IpAddr = Ipv4Addr::new(10, 7, 0, 2).into();
         let endpoint = EndpointConfig {
             frees_dns_port: false,
+            own_users: false,
             mac: None,
             id: "a".into(),
             addresses: vec![EndpointAddress {

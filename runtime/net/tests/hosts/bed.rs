@@ -172,6 +172,7 @@ impl Bed {
     ) -> PathBuf {
         let endpoint = EndpointConfig {
             frees_dns_port: false,
+            own_users: false,
             mac: None,
             id: id.into(),
             addresses: (addresses.iter().enumerate())

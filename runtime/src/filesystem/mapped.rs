@@ -1,0 +1,99 @@
+//! Shows folders of the host to a container with its own users. Through these idmapped mounts, a file has the same owner in the
+//! container as on the disk.
+
+use std::collections::BTreeSet;
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::path::Path;
+
+use overlayfs::Overlay;
+use rustix::fs::{CWD, OFlags};
+use rustix::mount::{MountAttrFlags, MountPropagationFlags};
+
+use crate::config::{MountConfig, MountSource};
+use crate::filesystem::mounts::{Step, at, attach, clone_beneath, clone_tree, file_system, open};
+use crate::plan::RootfsPlan;
+use crate::sys;
+
+/// Lets this process build the root of a container as that container's root user. Its mounts must be separate from the host's.
+/// Returns the mapped source of each mount that has one on the host.
+pub(crate) fn prepare(plan: &RootfsPlan, users: BorrowedFd<'_>) -> Result<Vec<Option<OwnedFd>>, String> {
+    // These come first: a source may contain the folders below, and no mount is mapped twice.
+    let sources = plan.mounts.iter().map(|mount| source(mount, users));
+    let sources = sources.collect::<Result<_, _>>()?;
+    // The target contains the upper and the work folder, which overlayfs wants on one mount.
+    let mut folders = BTreeSet::from_iter(plan.layers.iter().chain([&plan.target]));
+    for mount in &plan.mounts {
+        if let MountSource::Layers { layers, scratch, .. } = &mount.source {
+            folders.extend(layers.iter().chain([scratch]));
+        }
+    }
+    // Older kernels accept only attached layers, so each folder is covered by its own mapping.
+    for folder in folders {
+        let place = open(&folder.to_string_lossy(), OFlags::PATH)?;
+        attach(copy(folder, false, users)?.as_fd(), place.as_fd(), "")?;
+    }
+    // The root of the host cannot create files there, and an overlay that it mounts is read-only.
+    let what = "create files as the root of the container";
+    let held = rustix::thread::capabilities(None).map_err(at(what))?;
+    sys::set_file_ids(userns::SHIFT);
+    rustix::thread::set_capabilities(None, held).map_err(at(what))?;
+    Ok(sources)
+}
+
+fn source(mount: &MountConfig, users: BorrowedFd<'_>) -> Result<Option<OwnedFd>, String> {
+    match &mount.source {
+        MountSource::Bind { path, recursive } | MountSource::Propagated { path, recursive, .. } => {
+            copy(path, *recursive, users).map(Some)
+        }
+        MountSource::Beneath { folder, path } => map(clone_beneath(folder, path)?, folder, users).map(Some),
+        MountSource::Layers { .. } | MountSource::Tmpfs(_) => Ok(None),
+    }
+}
+
+fn copy(path: &Path, recursive: bool, users: BorrowedFd<'_>) -> Result<OwnedFd, String> {
+    let source = path.to_string_lossy();
+    let tree = clone_tree(CWD, &source, recursive).map_err(at(format!("open the host path {source}")))?;
+    map(tree, path, users)
+}
+
+fn map(tree: OwnedFd, path: &Path, users: BorrowedFd<'_>) -> Result<OwnedFd, String> {
+    sys::mount_mapped(tree.as_fd(), users).map_err(|error| {
+        format!(
+            "cannot map the owners of {} into a user namespace: {error}: all file systems there must support idmapped mounts, \
+             as ext4, XFS and btrfs do; tmpfs needs Linux 6.3, and NFS, /dev, /proc and /sys have none",
+            path.display()
+        )
+    })?;
+    Ok(tree)
+}
+
+/// Tries whether overlayfs accepts a mapping of `folder`. Nothing is written there. The calling thread must end afterwards.
+pub(crate) fn probe(folder: &Path) -> Step {
+    let users = userns::new_network().and_then(|network| userns::owner_of(network.as_fd()));
+    let users = users.map_err(at("create a user namespace"))?;
+    sys::unshare(libc::CLONE_NEWNS).map_err(at("create a mount namespace"))?;
+    let alone = MountPropagationFlags::PRIVATE | MountPropagationFlags::REC;
+    rustix::mount::mount_change("/", alone).map_err(at("separate the mounts from the host"))?;
+    let tree = copy(folder, false, users.as_fd())?;
+    let shelf = file_system("tmpfs", &[], MountAttrFlags::empty())?;
+    attach(
+        shelf.as_fd(),
+        open(&folder.to_string_lossy(), OFlags::PATH)?.as_fd(),
+        "",
+    )?;
+    let (mapped, empty) = (folder.join("mapped"), folder.join("empty"));
+    let lower = [mapped.as_path(), empty.as_path()];
+    lower
+        .iter()
+        .try_for_each(std::fs::create_dir)
+        .map_err(at("create a folder in memory"))?;
+    attach(tree.as_fd(), shelf.as_fd(), "mapped")?;
+    let overlay = Overlay {
+        lower: &lower,
+        upper: None,
+    };
+    let mounted = overlay.mount_alone(MountAttrFlags::MOUNT_ATTR_RDONLY);
+    mounted.map(drop).map_err(at(
+        "mount image layers for a user namespace, which needs Linux 5.19",
+    ))
+}
