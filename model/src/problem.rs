@@ -218,6 +218,8 @@ kinds! {
     LoginNotRenewed = "login_not_renewed", 300;
     /// A new commit or image cannot be fetched or deployed.
     FollowFailed = "follow_failed", 300;
+    /// A stack has expired or lost its branch, and some of its objects stay.
+    StackNotRemoved = "stack_not_removed", 600;
     /// Another program of a node has a port that a service publishes.
     PortTaken = "port_taken", 60;
     /// A task listens on none of the TCP ports that its service publishes.

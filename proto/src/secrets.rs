@@ -292,7 +292,7 @@ classify! {
     types::Issuers {
         id, meta, authority: nothing, acme: nothing, generation, account: nothing, spare_accounts: nothing, failure: nothing, paused_until_ms
     }
-    types::Volume { id, meta, name, owner, is_reassigned, scope, home, epoch, role, may_have_data, size_bytes, upkeep: nothing }
+    types::Volume { id, meta, name, owner, is_reassigned, made_by, scope, home, epoch, role, may_have_data, size_bytes, upkeep: nothing }
     types::VolumeClaim { name, epoch, role }
     types::NodeVolumes { files, mounts, owners, unwritten, epochs }
     types::Object { object }

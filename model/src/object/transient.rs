@@ -8,7 +8,7 @@ use crate::Timestamp;
 
 /// Label of an image that was built for a transient stack. Its value is the [`Transient::birth`].
 pub const TRANSIENT_LABEL: &str = "rswarm.transient";
-/// Maximum number of children of a parent that sets none.
+/// Maximum number of children of a following that sets none.
 pub const CHILDREN_DEFAULT: u32 = 10;
 
 /// The claim of a name for the stack of a branch, or for one that expires. It precedes the stack's first object, and outlasts its last.

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use imbl::OrdMap;
 use model::AccessId;
 use model::notify::{Receiver, Silence};
-use model::object::{Access, AccessEntry, ApiSettings, Binding, Confidential, Follow, IdProvider, Token};
+use model::object::{
+    Access, AccessEntry, ApiSettings, Binding, Confidential, Follow, IdProvider, Object, Token, Transient,
+};
 use model::policy::Policy;
 use model::problem::{ClusterProblem, ProblemKind};
 
@@ -17,6 +19,7 @@ pub(super) struct AccessTables {
     tokens: OrdMap<AccessId, Arc<Access>>,
     spent: OrdMap<AccessId, Arc<Access>>,
     problems: OrdMap<AccessId, Arc<Access>>,
+    transients: OrdMap<AccessId, Arc<Access>>,
     others: OrdMap<AccessId, Arc<Access>>,
 }
 
@@ -25,12 +28,14 @@ impl AccessTables {
         (self.tokens.get(&id).or_else(|| self.others.get(&id)))
             .or_else(|| self.spent.get(&id))
             .or_else(|| self.problems.get(&id))
+            .or_else(|| self.transients.get(&id))
     }
 
     pub(super) fn all(&self) -> impl Iterator<Item = &Arc<Access>> {
         (self.others.values().chain(self.tokens.values()))
             .chain(self.spent.values())
             .chain(self.problems.values())
+            .chain(self.transients.values())
     }
 
     pub(super) fn put(&mut self, record: Arc<Access>) {
@@ -38,6 +43,7 @@ impl AccessTables {
             AccessEntry::Token(_) => &mut self.tokens,
             AccessEntry::Problem(_) => &mut self.problems,
             AccessEntry::Spent(_) => &mut self.spent,
+            AccessEntry::Transient(_) => &mut self.transients,
             AccessEntry::Api(_)
             | AccessEntry::Provider(_)
             | AccessEntry::Receiver(_)
@@ -54,6 +60,7 @@ impl AccessTables {
         self.tokens.remove(&id);
         self.spent.remove(&id);
         self.problems.remove(&id);
+        self.transients.remove(&id);
         self.others.remove(&id);
     }
 }
@@ -91,6 +98,11 @@ pub(crate) fn silence_id(silence: &Silence) -> AccessId {
 /// The id of the record with the policy of a stack.
 pub fn policy_id(stack: &str) -> AccessId {
     id_of("policy", stack)
+}
+
+/// The id of the record of a transient stack.
+pub(crate) fn transient_id(name: &str) -> AccessId {
+    id_of("transient", name)
 }
 
 /// The id of the record of an open problem.
@@ -171,14 +183,59 @@ impl State {
     pub fn spent_marks(&self) -> impl Iterator<Item = (AccessId, model::Timestamp)> {
         (self.access.spent.values()).filter_map(|record| Some((record.id, *entry!(Spent, record)?)))
     }
-    /// The policy of a stack; `None`: it has no exception.
+    /// The claim of a stack that ends by itself.
+    pub fn transient(&self, name: &str) -> Option<&Transient> {
+        // Each look at a policy comes here, and an id costs a digest.
+        let table = Some(&self.access.transients).filter(|table| !table.is_empty())?;
+        table.get(&transient_id(name))?.entry.transient()
+    }
+    /// All stacks that end by themselves.
+    pub fn transients(&self) -> impl Iterator<Item = &Transient> {
+        (self.access.transients.values()).filter_map(|record| record.entry.transient())
+    }
+    /// The children of a parent, also those that are being removed.
+    pub(crate) fn children<'a>(&'a self, parent: &'a str) -> impl Iterator<Item = &'a Transient> {
+        self.transients()
+            .filter(move |own| own.parent.as_deref() == Some(parent))
+    }
+    /// The parent of a stack, if that is a child.
+    pub fn parent_of(&self, stack: Option<&str>) -> Option<&str> {
+        self.transient(stack?)?.parent.as_deref()
+    }
+    /// The name whose policy, quota and logins hold for a stack: its parent, or else its own.
+    pub(crate) fn family<'a>(&'a self, stack: Option<&'a str>) -> Option<&'a str> {
+        self.parent_of(stack).or(stack)
+    }
+    /// Whether a name has children, or follows branches.
+    pub fn is_parent(&self, name: &str) -> bool {
+        self.children(name).next().is_some() || self.follow(false, name).is_some_and(Follow::has_branches)
+    }
+    /// The next version of a record.
+    pub(crate) fn access_with(&self, id: AccessId, entry: AccessEntry) -> Object {
+        let meta = self.access(id).map(|old| old.meta).unwrap_or_default();
+        Object::Access(Arc::new(Access { id, meta, entry }))
+    }
+    /// The next version of the record of a transient stack.
+    pub(crate) fn transient_record(&self, own: Transient) -> Object {
+        self.access_with(transient_id(&own.name), AccessEntry::Transient(own))
+    }
+    /// The record with which the end of a transient stack begins. The leader does the rest.
+    pub(crate) fn ending_record(&self, own: &Transient) -> Object {
+        self.transient_record(Transient {
+            ending: own.ending.or(Some(self.time())),
+            ..own.clone()
+        })
+    }
+    /// The policy of a stack, or that of its parent; `None`: it has no exception.
     pub fn policy(&self, stack: &str) -> Option<&Policy> {
+        let stack = self.parent_of(Some(stack)).unwrap_or(stack);
         entry!(Policy, self.access.others.get(&policy_id(stack))?)
     }
     /// Whether a stack has a policy for another reason than a quota. Otherwise its routes count as those of an administrator.
     pub(crate) fn has_route_policy(&self, stack: Option<&str>) -> bool {
         self.policy(stack.unwrap_or(model::policy::NO_STACK))
             .is_some_and(|policy| !policy.is_only_quota)
+            || self.parent_of(stack).is_some()
     }
     /// The stored record of a service or a stack that follows.
     pub fn follow(&self, is_service: bool, name: &str) -> Option<&Follow> {
