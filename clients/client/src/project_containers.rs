@@ -190,7 +190,7 @@ impl NamedService {
         let ways = match self.in_project() {
             Some(own) => format!("`{}`", own.command("start|stop|restart|kill|logs|exec|cp")),
             None => format!(
-                "`rswarm service update --force {name}` to restart them, `rswarm service scale {name}=0` to stop them, or `rswarm service logs|exec {name}`"
+                "`rswarm service restart {name}` to restart them, `rswarm service scale {name}=0` to stop them, or `rswarm service logs|exec {name}`"
             ),
         };
         Err(Status::invalid_argument(format!(
@@ -443,7 +443,7 @@ mod tests {
             (true, 2, None, "shop-db-2", "task"),
             (true, 2, Some("pg"), "pg", "rswarm compose -p shop"),
             (false, 1, None, "shop_db", "task"),
-            (false, 2, None, "shop_db", "service update --force shop_db"),
+            (false, 2, None, "shop_db", "service restart shop_db"),
         ] {
             let mut spec = ServiceSpec {
                 name: "shop_db".into(),

@@ -55,7 +55,8 @@ pub use send::outcome::{ServiceAddress, TaskLogTail, addresses, last_lines};
 pub use send::result::{results, wait_for_result};
 pub use shown_plan::ShownPlan;
 pub use switch::{
-    drop_files, is_kill, kill, restart, start, stop, stop_with, switch_with_copies, timeout_warning,
+    drop_files, is_kill, kill, restart, restart_service, start, stop, stop_with, switch_with_copies,
+    timeout_warning,
 };
 
 use std::sync::Arc;

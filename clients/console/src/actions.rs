@@ -220,7 +220,10 @@ async fn carry_out(
                 .await?
         }
         PageAction::RunJob => control.run_job(wire::RunJobRequest { reference }).await?,
-        PageAction::Restart => return update_service(daemon, &reference, None, &restart).await,
+        PageAction::Restart => {
+            let service = daemon.service(&reference).await?;
+            return client::stack::restart_service(daemon, &service).await;
+        }
         PageAction::RemoveService => return removal::service(daemon, order, fields).await,
         PageAction::RemoveStack => return removal::stack(daemon, reference, fields).await,
         PageAction::Volume(action) => return volumes::begin(daemon, action, order, fields).await,
@@ -240,11 +243,6 @@ async fn carry_out(
         }
     };
     Ok(reply.into_inner().warnings)
-}
-
-/// Does what `service update --force` does.
-fn restart(spec: &mut ServiceSpec) {
-    spec.task.force_update = spec.task.force_update.wrapping_add(1);
 }
 
 /// Changes a service, unless it has left `revision`. The daemon puts back the values that it has hidden from the visitor.

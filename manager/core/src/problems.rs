@@ -15,6 +15,7 @@ mod jobs;
 mod nodes;
 mod outside;
 mod services;
+mod tokens;
 mod volumes;
 
 // What the rules read and write.
@@ -100,6 +101,7 @@ impl ProblemTracker {
         services::find(state, observed, &self.surveys, &mut findings);
         failed_deploys::find(state, now, &mut findings);
         outside::find(state, observed, &mut findings);
+        tokens::find(state, observed, &mut findings);
         // The first reports to a new leader can show a problem, but not that one has ended.
         if now.since(*self.first_review.get_or_insert(now)) < INFORMED_AFTER {
             for open in state.problems().filter(|p| REPORTED_KINDS.contains(&p.kind)) {

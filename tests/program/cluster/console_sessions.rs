@@ -117,13 +117,8 @@ pub(crate) fn people_act_within_their_roles(bed: &Bed) -> Outcome {
 
 fn services_and_stacks_change(bed: &Bed, ada: &Person, root: &Person) -> Outcome {
     let spec = || bed.ok(1, "service inspect -f '{{json .Spec}}' shop_web");
-    ada.sends(
-        "/services/shop_web/restart",
-        "",
-        "The restart of shop_web has begun",
-    )?;
-    contains(&spec()?, "\"ForceUpdate\":1")?;
-    contains(&spec()?, "KEY=hunter2")?;
+    ada.sends("/services/shop_web/restart", "", "so no task restarts")?;
+    bed.ok(1, "service update -d --env-add MORE=1 shop_web")?;
     ada.sends(
         "/services/shop_web/rollback",
         "to=1",
@@ -143,6 +138,14 @@ fn services_and_stacks_change(bed: &Bed, ada: &Person, root: &Person) -> Outcome
     root.sees("/stacks/shop/rollback?to=1", "replicas: 2 → 0")?;
     root.sends("/stacks/shop/rollback", "to=1&index=1", "Read the new plan")?;
     contains(&spec()?, "\"Replicas\":2")?;
+    bed.runs(1, "shop_web", 2)?;
+    ada.sends(
+        "/services/shop_web/restart",
+        "",
+        "The restart of shop_web has begun",
+    )?;
+    contains(&spec()?, "\"ForceUpdate\":1")?;
+    contains(&spec()?, "KEY=hunter2")?;
     root.sends("/stacks/shop/rollback", "to=1", "The rollback of shop has begun")?;
     contains(&spec()?, "\"Replicas\":0")
 }

@@ -58,7 +58,10 @@ fn operators_keep_what_they_cannot_see(team: &Team<'_>) -> Outcome {
     team.ok("operate:shop", "compose -p shop start idle")?;
     team.refused("read:shop", "service logs shop_web", "needs the role operate")?;
     contains(&team.bed.ok(team.entry, "audit --refused --stack shop")?, "user0")?;
-    team.refused("operate:shop", "restart shop_web", "service update --force")?;
+    team.refused("operate:shop", "restart shop_web", "service restart")?;
+    team.refused("read:shop", "service restart shop_web", "needs the role operate")?;
+    team.refused("read:shop", "stack logs shop", "needs the role operate")?;
+    team.refused("operate:shop", "stack logs blog", "nothing found in stack")?;
     team.refused("deploy:shop", "run --rm web:v1", "needs the role admin")?;
     team.refused("deploy:shop", "build -q .", "push it to a registry")?;
     team.refused(
@@ -71,7 +74,17 @@ fn operators_keep_what_they_cannot_see(team: &Team<'_>) -> Outcome {
 }
 
 fn a_pipeline_deploys(team: &Team<'_>) -> Outcome {
-    let token = team.bed.ok(1, "token create wiki --grant deploy:wiki")?;
+    let old = team.bed.ok(1, "token create wiki --grant deploy:wiki")?;
+    team.bed.ok(1, "token rotate --keep-old 1h wiki")?;
+    team.run(old.trim(), "service ls")?;
+    let rows = team.bed.ok(1, "token ls -q --filter name=wiki")?;
+    equal("the rows of a rotated token", rows.lines().count(), 1)?;
+    let token = team.bed.ok(1, "token rotate wiki")?;
+    equal(
+        "the old secret works",
+        team.run(old.trim(), "service ls").is_ok(),
+        false,
+    )?;
     let ok = |line: &str| team.run(token.trim(), line);
     std::fs::write(team.dir.join("wiki.yml"), STACK_FILE.replace("STACK", "wiki"))?;
     ok("stack deploy -d -c wiki.yml wiki")?;
@@ -85,6 +98,7 @@ fn a_pipeline_deploys(team: &Team<'_>) -> Outcome {
         let log = ok("service logs wiki_web")?;
         Ok(log.contains("started").then_some(()).ok_or(log))
     })?;
+    contains(&ok("stack logs --grep started wiki")?, "wiki_web-")?;
     let exec = || ok("exec wiki_web.1 cat /www/index.html").unwrap_or_else(|failed| text_of(&failed));
     let shows = |part| {
         until(part, PATIENCE, || {

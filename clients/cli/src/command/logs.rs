@@ -1,4 +1,4 @@
-//! `logs` and `service logs`: the logs of containers and tasks on any node.
+//! `logs`, `service logs` and `stack logs`: the logs of containers and tasks on any node.
 
 use std::collections::BTreeMap;
 
@@ -6,6 +6,7 @@ use client::logs::{Follower, LogItem, SOON, SORTED, Subject, cannot_search};
 use client::time;
 use client::whole_lines::WholeLines;
 use futures::{TryStreamExt, future, stream};
+use model::spec::TaskSpec;
 use proto::host::{LogEntry, LogsRequest};
 
 use crate::client::{Client, Fail};
@@ -50,6 +51,22 @@ pub(crate) struct ServiceLogsArgs {
     /// Service or one task, such as web.1, by name or ID
     #[arg(value_name = "SERVICE|TASK")]
     service: String,
+}
+
+#[derive(clap::Args)]
+#[command(
+    after_help = "The lines of each service are sorted by time, but not those of different services. --follow does not show services that a later deploy adds."
+)]
+#[command(mut_arg("details", |details| details.hide(true)))]
+#[command(mut_arg("container_name", |name| name.help("Show only the containers with this name [default: all]")))]
+pub(crate) struct StackLogsArgs {
+    #[command(flatten)]
+    which: Which,
+    /// Show lines as the containers wrote them, without the name of the task
+    #[arg(long)]
+    raw: bool,
+    /// Stack whose logs are shown
+    stack: String,
 }
 
 /// Number of lines from the end of each log; absent for all lines.
@@ -266,6 +283,58 @@ pub(crate) async fn service_logs(client: &Client, args: ServiceLogsArgs) -> Resu
         &args.which,
     )
     .await
+}
+
+/// The containers of a task whose logs are shown. An empty name means the first.
+pub(super) fn logged_containers<'a>(spec: &'a TaskSpec, chosen: Option<&str>) -> Vec<&'a str> {
+    let others = spec.companions.iter().map(|other| other.name.as_str());
+    let mut names = Vec::from_iter(std::iter::once("").chain(others));
+    if let Some(chosen) = chosen {
+        names.retain(|name| spec.chosen_companion(chosen).is_ok_and(|found| found == *name));
+    }
+    names
+}
+
+/// Runs `stack logs`, which shows all containers of the services with the label of a stack. It reads no files.
+pub(crate) async fn stack_logs(client: &Client, args: StackLogsArgs) -> Result<u8, Fail> {
+    let (stack, chosen) = (&args.stack, args.which.choice.container_name.as_deref());
+    let services = client::stack::services_on_manager(client, stack).await?;
+    if services.is_empty() {
+        return Err(Fail::new(format!("nothing found in stack: {stack}")));
+    }
+    let prefixes = LinePrefixes {
+        raw: args.raw,
+        keys: services
+            .iter()
+            .map(|own| (own.id, own.spec.name.clone()))
+            .collect(),
+        ..LinePrefixes::default()
+    };
+    let mut shown = Vec::new();
+    for service in &services {
+        for name in logged_containers(&service.spec.task, chosen) {
+            let mut prefixes = prefixes.clone();
+            if !name.is_empty() {
+                prefixes
+                    .keys
+                    .insert(service.id, format!("{}/{name}", service.spec.name));
+            }
+            shown.push(ShownLog {
+                subject: Subject {
+                    service: service.id,
+                    task: None,
+                },
+                container: name.to_owned(),
+                prefixes,
+            });
+        }
+    }
+    if let Some(name) = chosen.filter(|_| shown.is_empty()) {
+        return Err(Fail::new(format!(
+            "stack {stack} has no container {name}: leave out --container to see the logs of all"
+        )));
+    }
+    of_services(client, shown, &args.which).await
 }
 
 /// The log of one container in each task of a subject.

@@ -61,6 +61,16 @@ pub(crate) enum Command {
         #[arg(required = true, value_name = "SERVICE=REPLICAS")]
         scales: Vec<String>,
     },
+    /// Restart the tasks of a service by a rollout, with the same image and files
+    #[command(
+        after_help = "A stopped service starts. For new containers, use `rswarm service update --force`."
+    )]
+    Restart {
+        #[command(flatten)]
+        wait: Wait,
+        /// Service to restart, by name or ID
+        service: String,
+    },
     /// Return a service to the configuration before its last update
     Rollback {
         #[command(flatten)]
@@ -352,6 +362,7 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
             }
             return Ok(worst);
         }
+        Command::Restart { wait, service } => return restart(client, &service, &wait).await,
         Command::Why(args) => why(client, &args).await?,
         Command::Rollback {
             wait,
@@ -529,6 +540,28 @@ async fn rebalance(client: &Client, service: String, parallelism: u32, dry_run: 
         render::progress("A task with a volume stays with its data: `rswarm volume move` moves both");
     }
     Ok(())
+}
+
+async fn restart(client: &Client, service: &str, wait: &Wait) -> Result<u8, Fail> {
+    let old = get(client, service).await?;
+    for warning in client::stack::restart_service(client, &old).await? {
+        render::warn(&warning);
+    }
+    render::line(service);
+    if old.is_asleep || old.spec.mode.replicas() == Some(0) {
+        return Ok(0);
+    }
+    let id = old.id.to_string();
+    let target = Target {
+        service: &id,
+        label: "",
+        known: last_rollout(&old),
+        by_hand: false,
+    };
+    // The start of a stopped service has no rollout whose failure would end the wait.
+    Ok(wait_for_all(client, &[target], wait, OnCrashes::GiveUp)
+        .await?
+        .code)
 }
 
 async fn roll_back(

@@ -30,6 +30,7 @@ use serde_json::{Value, json};
 
 use crate::client::{Client, Fail};
 use crate::command::help_headings::{self, GlobalsLast};
+use crate::command::logs;
 use crate::command::service_list::{self, SERVICE_FILTERS, TASK_FILTERS};
 use crate::render::{self, ListArgs};
 use args::{ChangeArgs, FileArgs};
@@ -114,6 +115,8 @@ pub(crate) enum Command {
         /// Stack whose tasks are listed
         stack: String,
     },
+    /// Fetch the logs of all services of a stack
+    Logs(logs::StackLogsArgs),
     /// List the services of a stack
     #[command(after_help = SERVICE_FILTERS)]
     Services {
@@ -176,6 +179,7 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
         }
         Command::Follow(args) => return follow::follow(client, *args).await,
         Command::Unfollow { stack } => follow::unfollow(client, stack).await?,
+        Command::Logs(args) => return logs::stack_logs(client, args).await,
         Command::Ls(args) => ls(client, &args).await?,
         Command::Ps { mut list, stack } => {
             list.filter.push(label(&stack));

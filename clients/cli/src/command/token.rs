@@ -6,7 +6,7 @@ use std::time::Duration;
 use client::time;
 use client::tokens::{ListedToken, access_records, kind_name, lifetime, listed, records_and_authors};
 use model::object::{Access, TokenKind};
-use proto::control::{CreateTokenRequest, NewToken, RevokeTokensRequest};
+use proto::control::{CreateTokenRequest, NewToken, RevokeTokensRequest, RotateTokenRequest};
 use serde_json::{Value, json};
 
 use crate::client::{Client, Fail};
@@ -29,6 +29,19 @@ pub(crate) enum TokenCommand {
     /// List all tokens, also those of logins. The filters are name and kind
     #[command(alias = "list")]
     Ls(ListArgs),
+    /// Give a token a new secret, and print it. Its grants, receivers and followed repositories stay
+    #[command(after_help = "After a leak, use `rswarm token rm`: that also ends what a thief has set up.")]
+    Rotate {
+        /// Name or ID of the token
+        #[arg(value_name = "TOKEN")]
+        reference: String,
+        /// Lifetime of the new secret, such as 12h or 30d, up to 3650d [default: that of the old one]
+        #[arg(long, value_name = "DURATION", value_parser = lifetime)]
+        expires: Option<Duration>,
+        /// Let the old secret work for this time, such as 1h, up to 7d [default: it ends at once]
+        #[arg(long, value_name = "DURATION", value_parser = overlap)]
+        keep_old: Option<Duration>,
+    },
     /// Revoke tokens, and end their open connections
     #[command(aliases = ["revoke", "remove"])]
     Rm {
@@ -77,6 +90,38 @@ pub(super) fn ends(at_ms: u64) -> String {
     client::tokens::ends(at_ms, time::now())
 }
 
+/// Parses the value of `--keep-old`: a lifetime, or zero.
+fn overlap(text: &str) -> Result<Duration, String> {
+    let found = lifetime(text)
+        .ok()
+        .or_else(|| model::units::parse_duration(text).ok());
+    found.ok_or_else(|| "write a time such as 1h or 2d".to_owned())
+}
+
+fn nanoseconds(time: Option<Duration>) -> u64 {
+    time.map_or(0, |time| u64::try_from(time.as_nanos()).unwrap_or(u64::MAX))
+}
+
+async fn rotate(client: &Client, request: RotateTokenRequest) -> Result<(), Fail> {
+    let old = match request.keep_old_ns / 1_000_000 {
+        0 => "has ended".to_owned(),
+        ms => format!("ends {} at the latest", ends(time::now().0 + ms)),
+    };
+    let new = match client.tokens().rotate_token(request).await {
+        Err(status) if status.code() == tonic::Code::Unimplemented => {
+            return Err(Fail::new(
+                "E_LEVEL: this cluster cannot rotate tokens: upgrade all hosts, and raise the feature level with `rswarm swarm update --level newest`",
+            ));
+        }
+        reply => client.reply(reply).await?,
+    };
+    render::line(new.token);
+    new.warnings.iter().for_each(|w| render::warn(w));
+    let end = ends(new.identity.unwrap_or_default().expires_at_ms);
+    render::progress(&format!("The new secret ends {end}. The old one {old}."));
+    Ok(())
+}
+
 async fn create(
     client: &Client,
     name: String,
@@ -87,7 +132,7 @@ async fn create(
     let request = CreateTokenRequest {
         name,
         grants: grants.grant,
-        lifetime_ns: expires.map_or(0, |time| u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)),
+        lifetime_ns: nanoseconds(expires),
         is_invitation,
     };
     client.reply(client.tokens().create_token(request).await).await
@@ -168,6 +213,18 @@ impl TokenCommand {
                 let length = if args.no_trunc { model::ID_LEN } else { 12 };
                 let rows: Vec<_> = all.chunks(1).map(|one| row(&one[0].id[..length], one)).collect();
                 render::list(&rows, &COLUMNS, &args)?;
+            }
+            Self::Rotate {
+                reference,
+                expires,
+                keep_old,
+            } => {
+                let request = RotateTokenRequest {
+                    reference,
+                    lifetime_ns: nanoseconds(expires),
+                    keep_old_ns: nanoseconds(keep_old),
+                };
+                rotate(client, request).await?;
             }
             Self::Rm { references } => revoke(client, references).await?,
         }

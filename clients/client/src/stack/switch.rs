@@ -308,6 +308,27 @@ pub async fn restart<E: CallError>(
     switch(client, services, how).await
 }
 
+/// As [`restart`], for one service without its dependents.
+///
+/// # Errors
+/// The service is a job, which would run again, or the manager refuses.
+pub async fn restart_service<E: CallError>(client: &Client<E>, service: &Service) -> Result<Vec<String>, E> {
+    let name = &service.spec.name;
+    if service.spec.mode.is_job() {
+        let text = format!(
+            "service {name} is a job, so it is not restarted: `rswarm service run {name}` runs it again"
+        );
+        return Err(Status::invalid_argument(text).into());
+    }
+    let mut warnings = restart(client, &[service.id.to_string()], false).await?;
+    if service.is_asleep || service.spec.mode.replicas() == Some(0) {
+        warnings.push(format!("service {name} has 0 replicas, so no task restarts"));
+    } else if service.is_stopped {
+        warnings.push(format!("service {name} was stopped, and starts"));
+    }
+    Ok(warnings)
+}
+
 #[cfg(test)]
 mod tests {
     use model::NodeId;

@@ -57,7 +57,7 @@ pub(crate) static ACTIONS: [ActionWords; 18] = [
     ActionWords { action: PageAction::Scale, section: "services", verb: "scale", label: "Scale", is_disruptive: false,
         command: "service scale {}", effect: "A lower number stops tasks of {}.", done: "The service {} was scaled." },
     ActionWords { action: PageAction::Restart, section: "services", verb: "restart", label: "Restart", is_disruptive: true,
-        command: "service update --force {}", effect: "A rollout replaces all tasks of {}.", done: "The restart of {} has begun." },
+        command: "service restart {}", effect: "A rollout restarts all tasks of {}. A stopped service starts.", done: "The restart of {} has begun." },
     ActionWords { action: PageAction::RollBackService, section: "services", verb: "rollback", label: "Roll back", is_disruptive: true,
         command: "service rollback {}", effect: "A rollout returns the tasks of {} to an earlier revision.", done: "The rollback of {} has begun." },
     ActionWords { action: PageAction::Steer(Steer::Pause), section: "services", verb: "pause", label: "Pause", is_disruptive: false,

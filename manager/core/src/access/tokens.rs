@@ -1,6 +1,6 @@
 //! Makes and ends tokens and invitations. The caller makes the secret of a token, and fills in its digest.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,14 +9,14 @@ use model::object::{Access, AccessEntry, Key, Meta, Object, Token, TokenDigest, 
 use model::{AccessId, Level, Timestamp};
 
 use super::lasting::{endings, needed_tokens};
-use super::rights::{find, living, rights};
+use super::rights::{ANCESTORS_MAX, find, living, rights};
 use crate::admit::{Admitted, Refusal, RefusalKind, level};
 use crate::state::{Scratch, State};
 
 const HOUR: Duration = Duration::from_secs(3600);
 const DAY: Duration = Duration::from_secs(24 * 3600);
 /// Default and longest lifetime of a token from `token create`. Every token has an end, so that a forgotten one stops working.
-const LIFETIME: (Duration, Duration) = (DAY.saturating_mul(90), DAY.saturating_mul(3650));
+pub(super) const LIFETIME: (Duration, Duration) = (DAY.saturating_mul(90), DAY.saturating_mul(3650));
 /// Default and longest time for which the link of an invitation works. It lies in a chat or a mailbox meanwhile.
 const LINK_LIFETIME: (Duration, Duration) = (DAY, DAY.saturating_mul(7));
 /// Lifetime of the token that an invitation gives. Its holder has no other way to log in, so it is longer than that of a session.
@@ -24,7 +24,7 @@ pub(super) const INVITED_LIFETIME: Duration = DAY.saturating_mul(30);
 /// Lifetime of the token of a command line whose user has logged in at a provider: a working day.
 const COMMAND_LINE_LIFETIME: Duration = HOUR.saturating_mul(12);
 /// Time for which an ended token from `token create` is kept, so that its refusal and `token ls` name the cause.
-const KEPT_AFTER_END: Duration = DAY.saturating_mul(7);
+pub(crate) const KEPT_AFTER_END: Duration = DAY.saturating_mul(7);
 /// Shortest time between two writes of the last use of a token.
 const USE_EVERY: Duration = HOUR;
 /// Maximum number of tokens. Each manager keeps them in memory, and each login reads all.
@@ -147,7 +147,48 @@ pub fn command_line_token(state: &State, from: AccessId, now: Timestamp) -> Resu
     Ok(token)
 }
 
-fn put(scratch: &mut Scratch, token: Token, created_at: Timestamp) -> Key {
+/// The token from which this one descends, or else itself.
+pub(crate) fn root_token(state: &State, id: AccessId) -> Option<&Token> {
+    let line = std::iter::successors(state.token(id), |token| state.token(token.parent?));
+    line.take(1 + ANCESTORS_MAX).last()
+}
+
+/// The name of a token from `token create`. All such records with one name are one token, with one record for each secret.
+fn created_name(state: &State, id: AccessId) -> Option<&str> {
+    let token = state.token(id)?;
+    (token.kind == TokenKind::Created).then_some(token.name.as_str())
+}
+
+/// Whether two authors have the same token, perhaps before and after a rotation.
+pub(crate) fn is_same_token(state: &State, one: Option<AccessId>, other: Option<AccessId>) -> bool {
+    let name = |id: Option<AccessId>| created_name(state, id?);
+    one == other || (name(one).is_some() && name(one) == name(other))
+}
+
+/// The record with the newest secret of each token from `token create`, by name. That secret always ends last.
+pub fn newest_secrets(state: &State) -> BTreeMap<&str, (AccessId, &Token)> {
+    let mut newest = BTreeMap::new();
+    for (id, token) in state
+        .tokens()
+        .filter(|(_, token)| token.kind == TokenKind::Created)
+    {
+        let known = newest.entry(token.name.as_str()).or_insert((id, token));
+        if token.expires_at > known.1.expires_at {
+            *known = (id, token);
+        }
+    }
+    newest
+}
+
+/// The time from the creation of a token to its end. The first is by the clock of the log, which can be far from the wall clock.
+pub(crate) fn lifetime_of(state: &State, id: AccessId, log_time: Timestamp, now: Timestamp) -> Duration {
+    let found = state.access(id).zip(state.token(id));
+    found.map_or(Duration::ZERO, |(record, token)| {
+        (token.expires_at + log_time.since(record.meta.created_at)).since(now)
+    })
+}
+
+pub(super) fn put(scratch: &mut Scratch, token: Token, created_at: Timestamp) -> Key {
     let id = token.digest.id();
     let new = Meta {
         version: 0,
@@ -212,6 +253,7 @@ fn has_same_holder(old: &Token, new: &Token) -> bool {
 }
 
 /// Takes from the ended tokens of a holder the roles that the newest one lacks. So a receiver or following ends with its author's role.
+/// A login at a provider also counts as their use, because its own token is soon removed.
 fn narrow_ended(scratch: &mut Scratch, new: &Token, now: Timestamp) {
     let rights = Rights(new.grants.clone());
     for id in needed_tokens(scratch) {
@@ -226,14 +268,22 @@ fn narrow_ended(scratch: &mut Scratch, new: &Token, now: Timestamp) {
             .grants
             .retain(|grant| rights.has(grant.role, grant.stack.as_deref()));
         narrowed.bindings.retain(|binding| new.bindings.contains(binding));
+        if new.subject.is_some() && is_use_news(old, now) {
+            narrowed.last_used_at = Some(now);
+        }
         if narrowed != *old {
             put(scratch, narrowed, now);
         }
     }
 }
 
-/// The tokens that make way for a new one: those that have ended, and those that it replaces.
-fn displaced(state: &State, new: &Token, now: Timestamp) -> Result<BTreeSet<AccessId>, Refusal> {
+/// The tokens that make way for a new one: those that have ended, and those that it replaces. Those of `spared` may share its name.
+fn displaced(
+    state: &State,
+    new: &Token,
+    spared: &BTreeSet<AccessId>,
+    now: Timestamp,
+) -> Result<BTreeSet<AccessId>, Refusal> {
     let is_ordered = |token: &Token| matches!(token.kind, TokenKind::Created | TokenKind::Invitation);
     let (mut gone, mut own, needed) = (BTreeSet::new(), Vec::new(), needed_tokens(state));
     for (id, old) in state
@@ -251,7 +301,7 @@ fn displaced(state: &State, new: &Token, now: Timestamp) -> Result<BTreeSet<Acce
             if has_same_holder(old, new) && !is_ordered(old) && new.parent != Some(id) {
                 own.push((old.expires_at, id));
             }
-        } else if old.name == new.name {
+        } else if old.name == new.name && !spared.contains(&id) {
             // The audit log tells holders apart by name. So only a person has several tokens: one for each invitation.
             let is_shared = new.kind == TokenKind::Created || old.kind == TokenKind::Created;
             if is_shared && old.expires_at > now {
@@ -270,7 +320,12 @@ fn displaced(state: &State, new: &Token, now: Timestamp) -> Result<BTreeSet<Acce
     Ok(gone)
 }
 
-fn issue(mut scratch: Scratch, token: Token, now: Timestamp) -> Result<Admitted, Refusal> {
+pub(super) fn issue(
+    mut scratch: Scratch,
+    token: Token,
+    spared: &BTreeSet<AccessId>,
+    now: Timestamp,
+) -> Result<Admitted, Refusal> {
     level::require(&scratch, Level::ACCESS, "tokens", "not check them")?;
     if token.kind == TokenKind::Invitation && scratch.api().is_none() {
         let message = "an invitation is a link to the port for users: first open it with `rswarm swarm update --api-host HOST`";
@@ -280,7 +335,7 @@ fn issue(mut scratch: Scratch, token: Token, now: Timestamp) -> Result<Admitted,
         let message = "this key has a certificate already: make a new key";
         return Err(Refusal::new(RefusalKind::AlreadyExists, message));
     }
-    let gone = displaced(&scratch, &token, now)?;
+    let gone = displaced(&scratch, &token, spared, now)?;
     let before = State::clone(&scratch);
     retire(&mut scratch, gone, now);
     // Workflows with one subject may match different bindings.
@@ -304,7 +359,7 @@ fn issue(mut scratch: Scratch, token: Token, now: Timestamp) -> Result<Admitted,
 /// # Errors
 /// [`Refusal`] if the level of the cluster is too low, the name is taken, the parent has ended, or there are too many tokens.
 pub fn issue_token(state: &State, token: Token, now: Timestamp) -> Result<Admitted, Refusal> {
-    issue(Scratch::new(state), token, now)
+    issue(Scratch::new(state), token, &BTreeSet::new(), now)
 }
 
 /// Exchanges an invitation for a token of the kind `kind` with the digest `digest`. The invitation ends in the same transaction.
@@ -332,7 +387,7 @@ pub fn accept_invitation(
     };
     let mut scratch = Scratch::new(state);
     scratch.delete(Key::Access(invitation.id()));
-    issue(scratch, token, now)
+    issue(scratch, token, &BTreeSet::new(), now)
 }
 
 /// Gives a token another secret, because the answer with the first one was lost. The cluster cannot repeat a secret.
@@ -374,31 +429,39 @@ pub fn log_out(state: &State, id: AccessId, now: Timestamp) -> Admitted {
     admitted(scratch, vec![Key::Access(id)])
 }
 
-/// Ends tokens, and all that were made from them. A name means all tokens of that holder; an id or its prefix means one token.
+/// The records that a reference means: all of the holder with that name, or else the one with that id or prefix.
+pub(super) fn referenced(state: &State, reference: &str) -> Result<Vec<AccessId>, Refusal> {
+    let named = state.tokens().filter(|(_, token)| token.name == reference);
+    let mut found: Vec<AccessId> = named.map(|(id, _)| id).collect();
+    if found.is_empty() && !reference.is_empty() {
+        let all = state.tokens().map(|(id, _)| id);
+        found.extend(all.filter(|id| id.to_string().starts_with(reference)));
+        if found.len() > 1 {
+            return Err(Refusal::invalid(format!(
+                "the IDs of {} tokens begin with {reference}: give more of the ID",
+                found.len()
+            )));
+        }
+    }
+    if found.is_empty() {
+        let message = format!("token {reference:.100} not found: `rswarm token ls` shows all");
+        return Err(Refusal::new(RefusalKind::NotFound, message));
+    }
+    Ok(found)
+}
+
+/// Ends tokens, and all that were made from them. A name means all tokens of that holder; an id or its prefix means one token with all its secrets.
 ///
 /// # Errors
 /// [`Refusal`] if a reference matches no token, or if a prefix matches several. Then no token ends.
 pub fn revoke_tokens(state: &State, references: &[String]) -> Result<Admitted, Refusal> {
     let mut ids = BTreeSet::new();
     for reference in references.iter().collect::<BTreeSet<_>>() {
-        let named = state.tokens().filter(|(_, token)| token.name == *reference);
-        let mut found: Vec<AccessId> = named.map(|(id, _)| id).collect();
-        if found.is_empty() && !reference.is_empty() {
-            let all = state.tokens().map(|(id, _)| id);
-            found.extend(all.filter(|id| id.to_string().starts_with(reference)));
-            if found.len() > 1 {
-                return Err(Refusal::invalid(format!(
-                    "the IDs of {} tokens begin with {reference}: give more of the ID",
-                    found.len()
-                )));
-            }
-        }
-        if found.is_empty() {
-            let message = format!("token {reference:.100} not found: `rswarm token ls` shows all");
-            return Err(Refusal::new(RefusalKind::NotFound, message));
-        }
-        ids.extend(found);
+        ids.extend(referenced(state, reference)?);
     }
+    let names = BTreeSet::from_iter(ids.iter().filter_map(|id| created_name(state, *id)));
+    let all = state.tokens().map(|(id, _)| id);
+    ids.extend(all.filter(|id| created_name(state, *id).is_some_and(|name| names.contains(name))));
     let keys = ids.iter().copied().map(Key::Access).collect();
     let mut scratch = Scratch::new(state);
     remove(&mut scratch, ids);

@@ -450,3 +450,105 @@ fn a_receiver_outlasts_the_login_of_its_author_but_not_the_role() {
         );
     }
 }
+
+fn rotation(sim: &Sim, keep_old: Duration) -> TokenRotation {
+    TokenRotation {
+        reference: "ci".into(),
+        keep_old,
+        log_time: sim.now,
+        ..TokenRotation::default()
+    }
+}
+
+/// The token `ci` with the number 1, and its certificate with the number 2.
+fn with_certificate() -> Sim {
+    let certificate = Token {
+        parent: Some(id(1)),
+        ..token(2, "ci", TokenKind::Certificate)
+    };
+    cluster(&[token(1, "ci", TokenKind::Created), certificate])
+}
+
+#[test]
+fn a_rotation_ends_the_earlier_secrets_and_never_extends_one() {
+    let mut sim = with_certificate();
+    let warnings = sim
+        .admit(rotate_token(&sim.state, &rotation(&sim, HOUR), digest(3), NOW))
+        .warnings;
+    assert!(warnings[0].contains("Docker contexts"), "{warnings:?}");
+    sim.admit(rotate_token(&sim.state, &rotation(&sim, DAY), digest(4), NOW));
+    assert_eq!(valid(&sim, NOW), [1, 2, 3, 4]);
+    assert_eq!(valid(&sim, NOW + HOUR), [3, 4]);
+    assert_eq!(valid(&sim, NOW + DAY * 89), [4]);
+    assert!(valid(&sim, NOW + DAY * 91).is_empty());
+    assert_eq!(newest_secrets(&sim.state)["ci"].0, id(4));
+    sim.admit(rotate_token(
+        &sim.state,
+        &rotation(&sim, Duration::ZERO),
+        digest(5),
+        NOW,
+    ));
+    assert_eq!((valid(&sim, NOW), sim.state.token_count()), (vec![5], 1));
+}
+
+#[test]
+fn a_rotation_takes_only_a_created_token_and_locks_nobody_out() {
+    let mut sim = with_certificate();
+    sim.admit(issue_token(&sim.state, token(3, "ann", TokenKind::Session), NOW));
+    for (reference, keep_hours, days, caller, wanted) in [
+        ("ci", 0, 0, 3, ""),
+        (id(1).to_string().as_str(), 168, 0, 1, ""),
+        ("ci", 0, 0, 1, "lock you out"),
+        ("ci", 0, 0, 2, "lock you out"),
+        ("ci", 169, 0, 3, "at most 7d"),
+        ("ci", 24, 1, 3, "shorter than"),
+        ("ci", 0, 3651, 3, "between 1s and 3650d"),
+        ("ann", 1, 0, 1, "is a login"),
+        ("no-one", 0, 0, 1, "not found"),
+    ] {
+        let mut order = rotation(&sim, HOUR * keep_hours);
+        (order.reference, order.lifetime, order.by.token) = (reference.into(), DAY * days, Some(id(caller)));
+        assert_says(rotate_token(&sim.state, &order, digest(4), NOW), wanted);
+    }
+    let mut older = Sim::new(1);
+    older.write_at(Level::new(Level::TOKEN_ROTATION.number() - 1));
+    assert_says(
+        rotate_token(&older.state, &rotation(&older, HOUR), digest(4), NOW),
+        "E_LEVEL",
+    );
+}
+
+#[test]
+fn a_receiver_outlasts_a_rotation_and_ends_with_the_new_id() {
+    let mut sim = cluster(&[token(1, "ci", TokenKind::Created)]);
+    let mut receiver = model::notify::Receiver {
+        name: "team".into(),
+        stack: Some("shop".into()),
+        address: model::object::Confidential("https://chat.test/a".into()),
+        ..Default::default()
+    };
+    receiver.owner.token = Some(id(1));
+    let rights = roles(&sim.state, id(1)).unwrap();
+    sim.admit(crate::notify::admission::create(
+        Sight::new(&sim.state, &rights),
+        receiver,
+        false,
+        NOW,
+    ));
+    let rotated = sim.admit(rotate_token(
+        &sim.state,
+        &rotation(&sim, Duration::ZERO),
+        digest(2),
+        NOW,
+    ));
+    assert!(rotated.warnings[0].contains("goes on (receiver shop/team)"));
+    // The first answer was lost.
+    sim.admit(replace_secret(&sim.state, id(2), digest(3), NOW));
+    assert_eq!(valid(&sim, NOW), [3]);
+    assert_eq!(roles(&sim.state, id(3)).unwrap().0, rights.0);
+    assert_eq!(crate::notify::callable(&sim.state).count(), 1);
+    assert!(super::tokens::is_same_token(&sim.state, Some(id(1)), Some(id(3))));
+    assert!(!super::tokens::is_same_token(&sim.state, None, Some(id(9))));
+    sim.admit(revoke_tokens(&sim.state, &[id(3).to_string()]));
+    assert_eq!(crate::notify::callable(&sim.state).count(), 0);
+}

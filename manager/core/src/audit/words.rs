@@ -58,6 +58,7 @@ const COMMANDS: &[(&str, &str)] = &[
     ("Backup", "swarm backup"),
     ("RestoreCluster", "swarm restore"),
     ("CreateToken", "token create"),
+    ("RotateToken", "token rotate"),
     ("RevokeTokens", "token revoke"),
     ("ListAccess", "token ls"),
     ("AcceptInvitation", LOGIN),

@@ -1,8 +1,9 @@
-//! The Tokens service: it makes, lists and ends tokens. The secret of a token is only in the reply that makes it.
+//! The Tokens service: it makes, lists, rotates and ends tokens. The secret of a token is only in the reply that makes it.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use manager_core::access::{self, TokenOrder};
+use manager_core::access::{self, TokenOrder, TokenRotation};
 use manager_core::{Admitted, Kind, Refusal, State, Txn};
 use model::access::Rights;
 use model::object::{AccessEntry, Key, Object, Token, TokenDigest, TokenKind};
@@ -132,13 +133,16 @@ pub(crate) async fn issue_with(
     issue_by(manager, origin, decide).await
 }
 
-/// A record as administrators see it; `None` if they see it elsewhere, or not at all.
-fn shown(object: &Object) -> Option<types::Access> {
+/// A record as administrators see it; `None` if they see it elsewhere, or not at all. Of a rotated token they see the record in `newest`.
+fn shown(object: &Object, newest: &BTreeSet<AccessId>) -> Option<types::Access> {
     let Object::Access(record) = object else {
         return None;
     };
     let mut record = (**record).clone();
     match &mut record.entry {
+        AccessEntry::Token(token) if token.kind == TokenKind::Created && !newest.contains(&record.id) => {
+            return None;
+        }
         AccessEntry::Token(token) => token.digest = TokenDigest::default(),
         AccessEntry::Provider(provider) => provider.client_secret.0.clear(),
         AccessEntry::Api(_) | AccessEntry::Binding(_) => {}
@@ -178,7 +182,11 @@ impl Tokens for TokensRpc {
 
     async fn list_access(&self, _: Request<wire::ListAccessRequest>) -> RpcResult<wire::ListAccessReply> {
         let state = self.manager.require_cluster()?.log.read_latest().await?;
-        let records = state.objects_of(Kind::Access).filter_map(|o| shown(&o)).collect();
+        let newest = BTreeSet::from_iter(access::newest_secrets(&state).into_values().map(|(id, _)| id));
+        let records = state
+            .objects_of(Kind::Access)
+            .filter_map(|o| shown(&o, &newest))
+            .collect();
         let authors = access::needed_tokens(&state)
             .iter()
             .map(ToString::to_string)
@@ -204,6 +212,19 @@ impl Tokens for TokensRpc {
         };
         let draft = access::ordered_token(&order, wall_clock()).map_err(|refusal| refused(&refusal))?;
         Ok(Response::new(issue(&self.manager, origin, draft).await?))
+    }
+
+    async fn rotate_token(&self, request: Request<wire::RotateTokenRequest>) -> RpcResult<wire::NewToken> {
+        let (origin, wanted) = (RequestOrigin::of(&request), request.into_inner());
+        let rotation = TokenRotation {
+            reference: wanted.reference,
+            lifetime: Duration::from_nanos(wanted.lifetime_ns),
+            keep_old: Duration::from_nanos(wanted.keep_old_ns),
+            by: origin.actor.clone(),
+            log_time: self.manager.require_cluster()?.log.now(),
+        };
+        let decide = move |state: &State, digest, now| access::rotate_token(state, &rotation, digest, now);
+        Ok(Response::new(issue_by(&self.manager, origin, decide).await?))
     }
 
     async fn revoke_tokens(

@@ -23,7 +23,7 @@ const WORKER: u8 = 3;
 
 /// Administrators make these calls, with an empty request.
 const OF_ADMINS: &str = "InitCluster JoinCluster Unlock UpdateCluster UpdateAcme JoinToken UnlockKey RotateAuthority Backup RestoreCluster \
-    LeaveCluster RehomeVolume ListAccess UpdateApi CreateToken RevokeTokens PutProvider RemoveProviders AddBinding RemoveBindings \
+    LeaveCluster RehomeVolume ListAccess UpdateApi CreateToken RotateToken RevokeTokens PutProvider RemoveProviders AddBinding RemoveBindings \
     UpdatePolicy LoadImage SaveImages ImportImage CompareContext BuildImage ForwardSshAgent PullImage PushImage PruneBuilds \
     ImageHistory TagImage RemoveImages PruneImages Prune CreateVolume CreateContainer ChangeContainer RemoveContainer \
     CommitContainer CreateHostNetwork RemoveHostNetwork ConnectContainer DisconnectContainer ImportVolumes MakeFolders";

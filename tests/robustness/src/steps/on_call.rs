@@ -36,6 +36,13 @@ pub(crate) const STEPS: &[Action] = &[
         run: search_logs,
         ..Action::USUAL
     },
+    Action {
+        name: "stack-logs",
+        needs: "stack logs",
+        commands: &["stack logs"],
+        run: stack_logs,
+        ..Action::USUAL
+    },
 ];
 
 /// Sets up or replaces the receiver, which stays until the end of the run.
@@ -135,4 +142,29 @@ fn search_logs(turn: &Turn) -> Outcome {
         })?;
     }
     Ok(())
+}
+
+/// The log of a stack has the lines of both its jobs, and none of a job that only has a similar name.
+fn stack_logs(turn: &Turn) -> Outcome {
+    let (world, stack) = (turn.world, format!("numbers{}", turn.world.fresh()));
+    let label = format!("--label com.docker.stack.namespace={stack}");
+    for (key, label) in [("other", ""), ("a", label.as_str()), ("b", label.as_str())] {
+        create(
+            turn,
+            &format!("{stack}_{key}"),
+            &format!("--mode replicated-job {label}"),
+            "count 300",
+        )?;
+    }
+    world.patience.until(|| {
+        let output = world.attempt(
+            turn.desk(),
+            &format!("rswarm stack logs --raw --grep 200 {stack}"),
+        )?;
+        if turn.round.troubles() > 0 || (output.ok() && output.out.lines().eq(["200", "200"])) {
+            return Ok(());
+        }
+        let detail = format!("the stack gives {:?}; {}", output.out, last_words(&output));
+        Err(Check::ItTellsTheTruth.broken("search-is-wrong", "numbers", detail))
+    })
 }

@@ -34,6 +34,14 @@ pub(crate) const STEPS: &[Action] = &[
         ..TENANT
     },
     Action {
+        name: "tenant-rotate",
+        variants: &["at-once", "overlap"],
+        needs: "token rotate",
+        commands: &["token rotate"],
+        run: rotate,
+        ..TENANT
+    },
+    Action {
         name: "tenant-roles",
         harm: Harm::Rollout,
         is_solitary: true,
@@ -50,6 +58,36 @@ fn deploy(turn: &Turn) -> Outcome {
         &deployed(Workload::Tenant, &version),
     )
     .map(drop)
+}
+
+/// The new secret works, and the old one only with an overlap.
+fn rotate(turn: &Turn) -> Outcome {
+    let (world, keeps_old) = (turn.world, turn.variant == "overlap");
+    // The refusal of a lower level comes before that of the name.
+    let answer =
+        turn.insist("rswarm token rotate no-one 2>&1 | grep -e E_LEVEL -e 'token no-one not found'")?;
+    if answer.out.contains("E_LEVEL") {
+        turn.skip();
+        return Ok(());
+    }
+    let option = if keeps_old { "--keep-old 1h" } else { "" };
+    turn.insist("cp $LAN/token $LAN/token.old")?;
+    turn.insist(&format!(
+        "rswarm token rotate {option} ci >$LAN/token.new && mv $LAN/token.new $LAN/token"
+    ))?;
+    let line = format!("{WITH_TOKEN} rswarm service inspect shop_web");
+    // A trouble may close the port for users.
+    if turn.round.troubles() == 0 {
+        turn.insist(&line)?;
+    }
+    let old = world.attempt(turn.desk(), &line.replace("$LAN/token", "$LAN/token.old"))?;
+    if old.ok() && !keeps_old {
+        return Err(Check::StrangersStayOutside.broken("old-secret-works", "shop_web", last_words(&old)));
+    }
+    if keeps_old {
+        turn.expect_code(&old, 0, "shop_web");
+    }
+    Ok(())
 }
 
 /// All workers become managers, and workers again. That restarts nothing, and each deploy runs on a worker if there is one.
@@ -161,6 +199,7 @@ fn stray(turn: &Turn) -> Outcome {
             "logs",
             "history",
             "update -d --force",
+            "restart -d",
             "rollback -d",
             "rm",
         ];

@@ -38,6 +38,13 @@ pub(crate) const STEPS: &[Action] = &[
         ..WEB
     },
     Action {
+        name: "web-restart",
+        needs: "service restart",
+        commands: &["service restart"],
+        run: restart,
+        ..WEB
+    },
+    Action {
         name: "web-rollback",
         variants: &["service", "stack"],
         commands: &["service rollback", "stack rollback"],
@@ -117,6 +124,29 @@ fn scale(turn: &Turn) -> Outcome {
     let line = format!("rswarm service scale site_web={}", turn.variant);
     turn.change(&line, &[("site_web", REPLICAS, turn.variant.to_owned())])?;
     turn.attempt("rswarm service rebalance site_web").map(drop)
+}
+
+/// No process outlasts a restart, and the version stays.
+fn restart(turn: &Turn) -> Outcome {
+    turn.deploy_again(Workload::Web)?;
+    let mut before = turn.world.cluster.servers();
+    before.retain(|server| server.service == "site_web");
+    let output = turn.attempt("rswarm service restart -q site_web")?;
+    if !output.all().contains("E_LEVEL") {
+        turn.expect_code(&output, 0, "site_web");
+    }
+    if !output.ok() || turn.round.troubles() > 0 {
+        return Ok(());
+    }
+    turn.wait_until(|| {
+        let servers = turn.world.cluster.servers();
+        match servers.iter().find(|server| before.contains(server)) {
+            Some(old) => {
+                Err(Check::ItTellsTheTruth.broken("not-restarted", "site_web", format!("h{}", old.host)))
+            }
+            None => Ok(()),
+        }
+    })
 }
 
 fn roll_back(turn: &Turn) -> Outcome {

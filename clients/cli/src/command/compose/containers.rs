@@ -5,7 +5,7 @@ use std::path::Path;
 use client::logs::Subject;
 use client::stack::ProjectOptions;
 use model::object::Task;
-use model::spec::{Mount, MountKind, TaskSpec};
+use model::spec::{Mount, MountKind};
 use model::task_state::{DesiredState, TaskState};
 use proto::host::change_container_request::Change;
 use proto::types::Kind;
@@ -15,6 +15,7 @@ use super::list::{ask_node, published};
 use super::terminal::{is_at_terminal, on_by_default};
 use crate::client::{Client, Fail};
 use crate::command::container::{change::change, ports};
+use crate::command::logs::logged_containers;
 use crate::command::{cp, exec, logs, top};
 use crate::locate::{Located, has_process, locate};
 use crate::prefix::LinePrefixes;
@@ -213,16 +214,6 @@ impl ComposeLogsArgs {
     }
 }
 
-/// The containers of a task whose logs are shown. An empty name means the first.
-fn logged_containers<'a>(spec: &'a TaskSpec, chosen: Option<&str>) -> Vec<&'a str> {
-    let others = spec.companions.iter().map(|other| other.name.as_str());
-    let mut names = Vec::from_iter(std::iter::once("").chain(others));
-    if let Some(chosen) = chosen {
-        names.retain(|name| spec.chosen_companion(chosen).is_ok_and(|found| found == *name));
-    }
-    names
-}
-
 pub(super) async fn logs(client: &Client, project: &Deployed, args: ComposeLogsArgs) -> Result<u8, Fail> {
     let mut prefixes = LinePrefixes {
         raw: args.no_log_prefix,
@@ -358,7 +349,7 @@ mod tests {
 
     #[test]
     fn the_logs_of_a_project_include_companions() {
-        let mut spec = TaskSpec::default();
+        let mut spec = model::spec::TaskSpec::default();
         spec.companions.push(model::spec::Companion {
             name: "app".into(),
             ..Default::default()

@@ -6,6 +6,7 @@ use model::access::Role;
 use model::object::{Follow, FollowChange, FollowOption, ObjectKind, Service};
 
 use super::{Sight, is_of_admin};
+use crate::access::tokens::is_same_token;
 use crate::admit::{Refusal, RefusalKind};
 
 /// Gives `wanted` the options of its stack that `change` does not name. Returns a notice that lists them.
@@ -57,7 +58,7 @@ pub fn keep_options(
         (&[Env, Set], "to another repository")
     } else if sight.rights.is_admin() && !is_of_admin(sight.state, old) {
         (&[Source, Env, Set], "from a token to an administrator")
-    } else if !sight.rights.is_admin() && old.owner.token != wanted.owner.token {
+    } else if !sight.rights.is_admin() && !is_same_token(sight.state, old.owner.token, wanted.owner.token) {
         (&[Set], "to another token")
     } else {
         (&[], "")

@@ -9,8 +9,8 @@ use model::node_facts::{DiskFacts, NodeFacts};
 use model::object::notify::Receiver;
 use model::object::{
     Access, AccessEntry, AcmeFailure, Activity, Availability, Certificate, Follow, Meta, Node, NodeRole,
-    NodeState, Object, PortInUse, Service, SlotKey, Task, UpdateState, UpdateStatus, Volume, VolumeOwner,
-    WorkKind, WorkOutcome,
+    NodeState, Object, PortInUse, Service, SlotKey, Subject, Task, Token, TokenDigest, TokenKind,
+    UpdateState, UpdateStatus, Volume, VolumeOwner, WorkKind, WorkOutcome,
 };
 use model::problem::{ClusterProblem, ProblemKind as K};
 use model::spec::{
@@ -359,10 +359,116 @@ fn provoke(w: &mut Watch, kind: K) {
         K::ProtectionIneffective => volume(w, |v, _| backed_up(v)),
         K::MembersShareNode => members(w, [1, 2, 2]),
         K::LoginNotRenewed => failed_renewal(w, 2),
+        K::TokenExpires => { used_token(w, |_| ()); days_pass(w, 80); }
+        K::AuthorAbsent => { author(w, TokenKind::Session); days_pass(w, 31); }
         K::ReceiverFails => {
             let receiver = Receiver { name: "ops".into(), failing_since: Some(Timestamp(1)), ..Receiver::default() };
             record(w, AccessEntry::Receiver(Box::new(receiver)));
         }
+    }
+}
+
+const DAY: Duration = Duration::from_secs(86_400);
+
+fn days_pass(watch: &mut Watch, days: u32) {
+    watch.observed.now = watch.observed.now + DAY * days;
+    watch.observed.wall_clock = watch.observed.wall_clock + DAY * days;
+}
+
+/// Adds the token `ci` for 90 days.
+fn used_token(watch: &mut Watch, edit: impl FnOnce(&mut Token)) -> AccessId {
+    let now = watch.observed.wall_clock;
+    let order = crate::access::TokenOrder {
+        name: "ci".into(),
+        grants: vec!["deploy:shop".into()],
+        ..Default::default()
+    };
+    let mut token = crate::access::ordered_token(&order, now).unwrap();
+    token.digest = TokenDigest([u8::try_from(watch.state.index()).unwrap(); 32]);
+    token.last_used_at = Some(now);
+    edit(&mut token);
+    let id = token.digest.id();
+    watch.commit(crate::access::issue_token(&watch.state, token, now).unwrap().txn);
+    id
+}
+
+fn login(watch: &mut Watch, kind: TokenKind) -> AccessId {
+    let subject = Some(Subject {
+        provider: "corp".into(),
+        id: "1".into(),
+    });
+    let end = watch.observed.wall_clock + DAY / 2;
+    used_token(watch, |t| {
+        (t.name, t.kind, t.subject, t.expires_at) = ("corp:ann".into(), kind, subject, end)
+    })
+}
+
+fn author(watch: &mut Watch, kind: TokenKind) {
+    let mut receiver = Receiver {
+        name: "shop/team".into(),
+        stack: Some("shop".into()),
+        ..Receiver::default()
+    };
+    receiver.owner.token = Some(login(watch, kind));
+    record(watch, AccessEntry::Receiver(Box::new(receiver)));
+}
+
+#[test]
+fn a_used_token_is_named_to_its_stacks_around_its_end() {
+    for (life, age, is_used, wanted) in [
+        (90, 75, true, None),
+        (90, 77, true, Some("is valid only until")),
+        (90, 77, false, None),
+        (90, 96, true, Some("has expired")),
+        (90, 98, true, None),
+        (8, 5, true, None),
+        (8, 7, true, Some("is valid only until")),
+        (1, 3, true, None),
+    ] {
+        let (mut watch, now) = (Watch::new(Level::OURS), Timestamp(1_900_000_000_000));
+        watch.observed.wall_clock = now;
+        used_token(&mut watch, |t| {
+            (t.expires_at, t.last_used_at) = (now + DAY * life, is_used.then_some(now))
+        });
+        days_pass(&mut watch, age);
+        assert_eq!(
+            watch.after(1).len(),
+            usize::from(wanted.is_some()),
+            "{life} {age}"
+        );
+        if let Some(words) = wanted {
+            let seen = |own: &str| watch.list[0].seen_by(&|stack| stack == Some(own));
+            assert!(seen("shop").unwrap().summary.contains(words) && seen("blog").is_none());
+            let rotation = crate::access::TokenRotation {
+                reference: "ci".into(),
+                keep_old: DAY,
+                log_time: watch.observed.now,
+                ..Default::default()
+            };
+            let rotated = crate::access::rotate_token(
+                &watch.state,
+                &rotation,
+                TokenDigest([99; 32]),
+                watch.observed.wall_clock,
+            );
+            watch.commit(rotated.unwrap().txn);
+            assert!(watch.after(1).is_empty(), "{life} {age}");
+        }
+    }
+}
+
+#[test]
+fn a_person_is_absent_a_month_after_the_last_login_and_a_pipeline_never() {
+    for (kind, listed) in [(TokenKind::Session, 1), (TokenKind::Pipeline, 0)] {
+        let mut watch = Watch::new(Level::OURS);
+        author(&mut watch, kind);
+        days_pass(&mut watch, 20);
+        let later = login(&mut watch, kind);
+        watch.commit(crate::access::log_out(&watch.state, later, watch.observed.wall_clock).txn);
+        days_pass(&mut watch, 29);
+        assert!(watch.after(1).is_empty());
+        days_pass(&mut watch, 2);
+        assert_eq!(watch.after(1).len(), listed, "{kind:?}");
     }
 }
 

@@ -40,7 +40,7 @@ pub(super) fn actor(state: Option<&State>, token: Option<AccessId>, address: IpA
 fn other_way(rpc: &Rpc) -> &'static str {
     match rpc.path.rsplit('/').next().unwrap_or_default() {
         "ChangeContainer" | "RemoveContainer" => {
-            ". To restart the tasks of a service, use: rswarm service update --force SERVICE"
+            ". To restart the tasks of a service, use: rswarm service restart SERVICE"
         }
         "BuildImage" | "CompareContext" | "LoadImage" | "ImportImage" | "TagImage" => {
             ". To deploy an image, build it elsewhere, push it to a registry, and write `image:` in place of `build:`"

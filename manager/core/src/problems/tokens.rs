@@ -1,0 +1,107 @@
+//! The problems of tokens: one that expires while it is in use, and an author who no longer logs in.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use model::access::Role;
+use model::object::{Token, TokenKind};
+use model::problem::{AffectedObject, ProblemKind as K};
+use model::{Level, Timestamp};
+
+use super::findings::{Findings, object};
+use super::observed::Observed;
+use crate::access::{KEPT_AFTER_END, lifetime_of, newest_secrets, roles, root_token};
+use crate::state::State;
+
+/// Longest time before its end from which a token is a problem. A token with a short life gets a quarter of that life.
+const ENDS_SOON: Duration = Duration::from_secs(14 * 86_400);
+/// Time without a login after which a person may have left. It is longer than most holidays.
+const ABSENT_AFTER: Duration = Duration::from_secs(30 * 86_400);
+
+fn stack_object(name: &str) -> AffectedObject {
+    object("stack", name, Some(name))
+}
+
+fn expiring(state: &State, observed: &Observed<'_>, out: &mut Findings) {
+    let wall = observed.wall_clock;
+    for (name, (id, token)) in newest_secrets(state) {
+        let (end, life) = (token.expires_at, lifetime_of(state, id, observed.now, wall));
+        let is_near =
+            end.since(wall) <= ENDS_SOON.min(life / 4) && wall.since(end) < KEPT_AFTER_END.min(life);
+        if !is_near || token.last_used_at.is_none() {
+            continue;
+        }
+        let verb = if end <= wall {
+            "has expired on"
+        } else {
+            "is valid only until"
+        };
+        let raw = out.add(
+            K::TokenExpires,
+            object("token", name, None),
+            format!("Token {name} {verb} {} UTC", end.date().format("%Y-%m-%d %H:%M")),
+            format!("rswarm token rotate --keep-old 1h {name}"),
+        );
+        raw.because("an administrator can rotate it, or remove it if nobody needs it");
+        let stacks = token.grants.iter().filter_map(|grant| grant.stack.as_deref());
+        raw.problem.affected.extend(stacks.map(stack_object));
+    }
+}
+
+/// The provider that knows the holder of a token, and the holder's id there.
+fn person(token: &Token) -> Option<(&str, &str)> {
+    token
+        .subject
+        .as_ref()
+        .map(|own| (own.provider.as_str(), own.id.as_str()))
+}
+
+/// The cluster does not learn that a provider has removed a person. It ends nothing, because the person may only be away.
+fn absent_authors(state: &State, wall: Timestamp, out: &mut Findings) {
+    let receivers = state
+        .receivers()
+        .map(|own| (own.owner.token, own.stack.as_deref()));
+    let followings = state.follows().map(|own| (own.owner.token, own.stack.as_deref()));
+    let is_recent = |token: &Token| wall.since(token.last_used_at.unwrap_or(token.expires_at)) < ABSENT_AFTER;
+    let mut absent = BTreeMap::<_, (&str, BTreeSet<&str>)>::new();
+    for (author, stack) in receivers.chain(followings) {
+        if let Some(id) = author
+            && let Some(token) = root_token(state, id)
+            && let Some(key) = person(token)
+            && token.kind != TokenKind::Pipeline
+            && roles(state, id).is_ok_and(|rights| rights.has(Role::Deploy, stack))
+        {
+            let (_, stacks) = absent
+                .entry(key)
+                .or_insert((token.name.as_str(), BTreeSet::new()));
+            stacks.extend(stack);
+        }
+    }
+    for key in state
+        .tokens()
+        .filter_map(|(_, token)| person(token).filter(|_| is_recent(token)))
+    {
+        absent.remove(&key);
+    }
+    for (name, stacks) in absent.into_values() {
+        let raw = out.add(
+            K::AuthorAbsent,
+            object("user", name, None),
+            format!(
+                "Automatic deploys or receivers have the rights of {name}, who has not logged in for 30 days"
+            ),
+            "rswarm user ls".to_owned(),
+        );
+        raw.because(
+            "if the person has left, take them over with `rswarm stack follow` or `rswarm notify create --replace`, and then run `rswarm user rm`",
+        );
+        raw.problem.affected.extend(stacks.into_iter().map(stack_object));
+    }
+}
+
+pub(super) fn find(state: &State, observed: &Observed<'_>, out: &mut Findings) {
+    if state.level() >= Level::TOKEN_ROTATION {
+        expiring(state, observed, out);
+        absent_authors(state, observed.wall_clock, out);
+    }
+}
