@@ -10,6 +10,7 @@
 pub mod admission;
 mod deploys;
 mod outbox;
+pub mod silences;
 #[cfg(test)]
 mod tests;
 
@@ -26,6 +27,7 @@ use crate::admit::{Admitted, Refusal};
 use crate::problems::{QUIET, limited};
 use crate::state::{State, receiver_id};
 use admission::{put, rights_of};
+use silences::MutedReceiver;
 
 /// Maximum number of receivers in one log entry. A full outbox has some hundred KiB.
 const WRITES_MAX: usize = 3;
@@ -112,6 +114,7 @@ pub fn plan(state: &State, now: Timestamp) -> Admitted {
             .map(|record| record.meta.version)
     });
     let scopes = deploys::services_by_scope(state);
+    let muted = silences::muted(state, now);
     for receiver in receivers {
         let mut next = receiver.clone();
         if let Err(refusal) = rights_of(state, receiver) {
@@ -123,10 +126,11 @@ pub fn plan(state: &State, now: Timestamp) -> Admitted {
             if next.outbox.due.is_none() {
                 (next.failure, next.failing_since) = (String::new(), None);
             }
+            let (wanted, held) = problems(state, receiver, muted.get(receiver.name.as_str()));
             outbox::note_problems(
                 &mut next.outbox,
-                problems(state, receiver),
-                receiver.is_critical_only,
+                &wanted,
+                &held,
                 limited(state, QUIET),
                 limited(state, outbox::FLAPPING_HOLD),
                 now,
@@ -135,23 +139,42 @@ pub fn plan(state: &State, now: Timestamp) -> Admitted {
                 deploys::note(state, &scopes[&receiver.stack.as_deref()], &mut next.outbox, now);
             }
             outbox::seal(&mut next.outbox, envelope(state, receiver, now));
+            outbox::remind(
+                &mut next.outbox,
+                wanted,
+                receiver.remind,
+                envelope(state, receiver, now),
+            );
         }
         put(state, &mut admitted, next);
         if admitted.txn.actions.len() == WRITES_MAX {
             break;
         }
     }
+    silences::delete_ended(state, &mut admitted.txn, now);
     admitted
 }
 
-/// The open problems in the scope of a receiver.
-fn problems(state: &State, receiver: &Receiver) -> Vec<Notice> {
+/// The open problems in the scope of a receiver: those that it wants, and those that are held back.
+fn problems(
+    state: &State,
+    receiver: &Receiver,
+    muted: Option<&MutedReceiver<'_>>,
+) -> (Vec<Notice>, Vec<Notice>) {
     let sees = |stack: Option<&str>| receiver.stack.is_none() || receiver.stack.as_deref() == stack;
-    state
-        .problems()
-        .filter_map(|problem| problem.seen_by(&sees))
-        .map(beginning)
-        .collect()
+    let (mut wanted, mut held) = (Vec::new(), Vec::new());
+    for problem in state.problems() {
+        let Some(notice) = problem.seen_by(&sees).map(beginning) else {
+            continue;
+        };
+        let is_silenced = muted.is_some_and(|own| own.holds_until(problem).is_some());
+        if is_silenced || (receiver.is_critical_only && !notice.is_critical) {
+            held.push(notice);
+        } else {
+            wanted.push(notice);
+        }
+    }
+    (wanted, held)
 }
 
 fn beginning(problem: ClusterProblem) -> Notice {

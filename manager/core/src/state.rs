@@ -43,9 +43,9 @@ use crate::clocks::calendar::CalendarOffset;
 use crate::txn::Answer;
 
 pub(crate) use access::problem_id;
-pub(crate) use access::receiver_id, silence_id;
 pub(crate) use access::transient_id;
 pub use access::{AGE_SEED_ID, API_ID, follow_id, policy_id, provider_id, spent_id};
+pub(crate) use access::{receiver_id, silence_id};
 pub(crate) use budget::Budget;
 pub use find::FindError;
 pub use model::object::Kind;

@@ -125,13 +125,21 @@ fn check_settings(r: &Receiver) -> Result<(), &'static str> {
         ),
         (
             r.heartbeat.is_some()
-                && (r.format != ReceiverFormat::Webhook || r.wants_deploys || r.is_critical_only),
+                && (r.format != ReceiverFormat::Webhook
+                    || r.wants_deploys
+                    || r.is_critical_only
+                    || r.remind.is_some()),
             "a heartbeat is a webhook that gets no messages: create another receiver for them",
         ),
         (
             r.heartbeat
                 .is_some_and(|every| !(1..=24 * 3600).contains(&every.as_secs())),
             "the heartbeat must be between 1s and 24h",
+        ),
+        (
+            r.remind
+                .is_some_and(|every| !(10..=7 * 24 * 3600).contains(&every.as_secs())),
+            "the time between reminders must be between 10s and 7d",
         ),
     ];
     mistakes
@@ -160,6 +168,9 @@ pub fn create(
     level::has(state, Level::NOTIFY, "notifications")?;
     if wanted.format == ReceiverFormat::Teams {
         level::has(state, Level::TEAMS, "receivers for Teams")?;
+    }
+    if wanted.remind.is_some() {
+        level::has(state, Level::SILENCES, "reminders")?;
     }
     check_name("receiver", &wanted.name)?;
     if let Some(stack) = &wanted.stack {

@@ -1,10 +1,11 @@
 //! Turns the difference between the open problems and those that a receiver knows into few messages.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use model::Timestamp;
 use model::notify::{Notice, NoticeEvent, NoticeOutbox, Notification};
+use model::problem::ProblemKind;
 
 /// Maximum number of notices in a message. While so many wait, ends stay a difference, so [`KNOWN_MAX`] bounds the further beginnings.
 pub(super) const NOTICES_MAX: usize = 50;
@@ -23,17 +24,18 @@ pub(super) const BURST: u32 = 20;
 /// Time between two messages after a burst.
 pub(super) const PACE: Duration = Duration::from_secs(60);
 
-/// Notes the beginnings and ends. `open` has a beginning for each open problem, which stays open for the time `quiet` after its end.
+/// Notes the beginnings and ends. `wanted` and `held` have a beginning for each open problem, which stays open for the time `quiet`
+/// after its end. A problem in `held` does not begin, but it has not ended either.
 pub(super) fn note_problems(
     outbox: &mut NoticeOutbox,
-    mut open: Vec<Notice>,
-    is_critical_only: bool,
+    wanted: &[Notice],
+    held: &[Notice],
     quiet: Duration,
     flapping_hold: Duration,
     now: Timestamp,
 ) {
     outbox.omitted = 0;
-    let keys: BTreeSet<_> = open.iter().map(|p| (&p.kind, &p.subject)).collect();
+    let keys: BTreeSet<_> = wanted.iter().chain(held).map(|p| (&p.kind, &p.subject)).collect();
     for known in outbox
         .known
         .iter_mut()
@@ -60,14 +62,14 @@ pub(super) fn note_problems(
     outbox
         .known
         .retain(|known| known.event == NoticeEvent::Began || known.ended_at > Some(now - MEMORY));
-    open.retain(|problem| problem.is_critical || !is_critical_only);
+    let mut open: Vec<&Notice> = wanted.iter().collect();
     open.sort_by_key(|problem| (!problem.is_critical, problem.since));
     for problem in open {
         begin(outbox, problem);
     }
 }
 
-fn begin(outbox: &mut NoticeOutbox, mut problem: Notice) {
+fn begin(outbox: &mut NoticeOutbox, problem: &Notice) {
     let is_open = |known: &Notice| known.event == NoticeEvent::Began;
     let place = (outbox.known.iter())
         .position(|known| known.subject == problem.subject && known.kind == problem.kind);
@@ -86,6 +88,7 @@ fn begin(outbox: &mut NoticeOutbox, mut problem: Notice) {
         outbox.omitted += 1;
         return;
     }
+    let mut problem = problem.clone();
     problem.returns = earlier.map_or(0, |known| {
         known.returns.saturating_add(u32::from(!is_open(known)))
     });
@@ -117,6 +120,48 @@ pub(super) fn seal(outbox: &mut NoticeOutbox, envelope: Notification) {
         outbox.due = Some(Notification {
             notices,
             omitted: outbox.omitted.saturating_add(rest),
+            ..envelope
+        });
+    }
+}
+
+/// Repeats the problems of `wanted` that the receiver knows. A reminder never delays news: it needs an empty outbox, and does not
+/// count for the pace.
+pub(super) fn remind(
+    outbox: &mut NoticeOutbox,
+    mut wanted: Vec<Notice>,
+    every: Option<Duration>,
+    envelope: Notification,
+) {
+    let known = outbox
+        .known
+        .iter()
+        .filter(|known| known.event == NoticeEvent::Began);
+    let told: BTreeMap<_, _> = known
+        .map(|n| ((n.kind.as_str(), n.subject.as_str()), n.returns))
+        .collect();
+    wanted.retain_mut(|problem| {
+        let returns = told
+            .get(&(problem.kind.as_str(), problem.subject.as_str()))
+            .copied();
+        (problem.event, problem.returns) = (NoticeEvent::Reminder, returns.unwrap_or(0));
+        // Lost writes are an event, which nobody can mend.
+        returns.is_some() && problem.kind != ProblemKind::WritesLost.as_str()
+    });
+    let Some(every) = every.filter(|_| !wanted.is_empty()) else {
+        outbox.reminded_at = None;
+        return;
+    };
+    let now = envelope.at;
+    let waited = now.since(*outbox.reminded_at.get_or_insert(now));
+    if waited >= every && outbox.due.is_none() && outbox.waiting.is_empty() {
+        wanted.sort_by_key(|problem| (!problem.is_critical, problem.since));
+        let omitted = u32::try_from(wanted.len().saturating_sub(NOTICES_MAX)).unwrap_or(u32::MAX);
+        wanted.truncate(NOTICES_MAX);
+        outbox.reminded_at = Some(now);
+        outbox.due = Some(Notification {
+            notices: wanted,
+            omitted,
             ..envelope
         });
     }

@@ -23,7 +23,7 @@ fn problem(number: usize, is_critical: bool) -> Notice {
 }
 
 fn step(outbox: &mut NoticeOutbox, open: &[Notice], now: Timestamp) {
-    outbox::note_problems(outbox, open.to_vec(), false, Duration::ZERO, FLAPPING_HOLD, now);
+    outbox::note_problems(outbox, open, &[], Duration::ZERO, FLAPPING_HOLD, now);
     outbox::seal(
         outbox,
         Notification {
@@ -147,8 +147,8 @@ fn a_short_problem_behind_a_full_message_is_told_with_its_true_end() {
     step(&mut outbox, &open, START);
     outbox::note_problems(
         &mut outbox,
-        open[..NOTICES_MAX].to_vec(),
-        false,
+        &open[..NOTICES_MAX],
+        &[],
         QUIET,
         FLAPPING_HOLD,
         START + QUIET,
@@ -158,6 +158,78 @@ fn a_short_problem_behind_a_full_message_is_told_with_its_true_end() {
         news,
         [(NoticeEvent::Began, None), (NoticeEvent::Ended, Some(START))]
     );
+}
+
+#[test]
+fn a_silence_stops_reminders_but_no_end() {
+    // In each 10 s, the problem is open, silenced or absent. The letters of the result begin the events.
+    for (states, events) in [
+        ("ooooo...", "b.r.re.."),
+        ("osss.", "b...e"),
+        ("ssooo", "..b.r"),
+        ("ss..", "...."),
+        ("osooo", "b...r"),
+    ] {
+        let (mut outbox, mut at, mut got) = (NoticeOutbox::default(), START, String::new());
+        for state in states.chars() {
+            at = at + Duration::from_secs(10);
+            let [open, held] = ['o', 's'].map(|own| Vec::from_iter((own == state).then(|| problem(1, true))));
+            let envelope = Notification {
+                at,
+                ..Notification::default()
+            };
+            outbox::note_problems(&mut outbox, &open, &held, Duration::ZERO, FLAPPING_HOLD, at);
+            outbox::seal(&mut outbox, envelope.clone());
+            outbox::remind(&mut outbox, open, Some(Duration::from_secs(20)), envelope);
+            let event = outbox.due.take().map_or(".", |due| due.notices[0].event.as_str());
+            got.push_str(&event[..1]);
+        }
+        assert_eq!(got, events, "{states}");
+    }
+}
+
+#[test]
+fn reminders_neither_pile_up_nor_delay_news() {
+    let mut outbox = NoticeOutbox::default();
+    let open = Vec::from_iter((0..60).map(|n| problem(n, n == 59)));
+    let mut next = |minutes: u32, is_accepted: bool| {
+        let at = START + PACE * minutes;
+        step(&mut outbox, &open, at);
+        let before = (outbox.busy_until, outbox.waiting.len());
+        outbox::remind(
+            &mut outbox,
+            open.clone(),
+            Some(PACE),
+            Notification {
+                at,
+                ..Notification::default()
+            },
+        );
+        assert_eq!((outbox.busy_until, outbox.waiting.len()), before);
+        let due = outbox.due.take_if(|_| is_accepted)?;
+        Some((due.notices[0].event, due.notices[0].is_critical, due.omitted))
+    };
+    assert_eq!([next(0, false), next(5, false)], [None, None]);
+    assert_eq!(next(9, true), Some((NoticeEvent::Began, true, 10)));
+    assert_eq!(next(9, true), Some((NoticeEvent::Began, false, 0)));
+    assert_eq!(next(9, true), Some((NoticeEvent::Reminder, true, 10)));
+    assert_eq!(next(9, true), None);
+}
+
+#[test]
+fn reminders_need_a_sensible_time_and_no_heartbeat() {
+    for (seconds, heartbeat, passes) in [(10, None, true), (9, None, false), (10, Some(PACE), false)] {
+        let receiver = Receiver {
+            remind: Some(Duration::from_secs(seconds)),
+            heartbeat,
+            wants_deploys: false,
+            ..wanted(None)
+        };
+        assert_eq!(
+            create(&mut Sim::new(1), "admin", &receiver, false).is_ok(),
+            passes
+        );
+    }
 }
 
 fn wanted(stack: Option<&str>) -> Receiver {

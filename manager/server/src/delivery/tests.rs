@@ -97,6 +97,14 @@ fn a_problem_that_has_ended_wakes_nobody() {
 }
 
 #[test]
+fn a_reminder_is_as_urgent_as_the_beginning() {
+    let mut again = message("web is down", 1);
+    again.notices[0].event = NoticeEvent::Reminder;
+    assert_eq!(formats::priority(&again), 5);
+    assert!(formats::webhook(&again).contains(r#""severity":"critical""#));
+}
+
+#[test]
 fn a_written_address_of_the_host_is_refused_at_once() {
     for (address, passes) in [
         ("http://127.0.0.1:9/", false),

@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 
 use manager_core::access::Sight;
+use manager_core::notify::silences;
 use model::access::Role;
 use model::object::Object;
 use proto::control::problems_server::Problems;
@@ -30,9 +31,22 @@ impl Problems for ProblemsRpc {
         let sight = Sight::new(&state, &rights);
         let wanted = Some(request.stack.as_str()).filter(|name| !name.is_empty());
         let sees = |stack: Option<&str>| sight.sees_stack(stack) && (wanted.is_none() || wanted == stack);
-        let mut problems: Vec<_> = all.iter().filter_map(|problem| problem.seen_by(&sees)).collect();
+        let mut muted = silences::muted(&state, cluster.log.now());
+        muted.retain(|_, own| sight.sees_stack(own.receiver.stack.as_deref()));
+        let listed = all.iter().filter_map(|problem| {
+            let mut seen = proto::types::ClusterProblem::from(&problem.seen_by(&sees)?);
+            let (names, ends): (Vec<String>, Vec<u64>) = (muted.values())
+                .filter_map(|own| {
+                    own.holds_until(problem)
+                        .map(|end| (own.receiver.name.clone(), end.0))
+                })
+                .unzip();
+            (seen.silenced_for, seen.silenced_until_ms) = (names, ends.into_iter().min().unwrap_or(0));
+            Some(seen)
+        });
+        let mut problems: Vec<_> = listed.collect();
         // A problem may be less severe for the stacks of this caller.
-        problems.sort_by_key(|problem| Reverse(problem.severity));
+        problems.sort_by_key(|problem| Reverse(problem.is_critical));
         if let Some(name) = wanted {
             sight
                 .require(Role::Read, wanted)
@@ -56,7 +70,7 @@ impl Problems for ProblemsRpc {
                 })
             });
         Ok(Response::new(ListProblemsReply {
-            problems: problems.iter().map(Into::into).collect(),
+            problems,
             restarts: restarts.collect(),
         }))
     }

@@ -1,13 +1,15 @@
-//! The Receivers service: users create, list, test and remove the receivers of notifications.
+//! The Receivers service: users create, list, test, silence and remove the receivers of notifications.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use manager_core::access::{Sight, follow};
-use manager_core::notify::{self, admission};
+use manager_core::notify::{self, admission, silences};
 use manager_core::{Admitted, Kind, Refusal, State};
+use model::Timestamp;
 use model::audit::AuditedObject;
-use model::notify::Receiver;
+use model::notify::{Receiver, Silence};
+use model::object::Object;
 use parking_lot::Mutex;
 use proto::control as wire;
 use proto::control::receivers_server::Receivers;
@@ -85,6 +87,33 @@ fn listed(state: &State, stored: &Receiver) -> wire::ListedReceiver {
     }
 }
 
+/// The silences with the receivers that they mute, as far as `is_shown` passes these pairs. The first to end comes first.
+fn listed_silences(
+    state: &State,
+    now: Timestamp,
+    is_shown: impl Fn(&Silence, &Receiver) -> bool,
+) -> Vec<wire::ListedSilence> {
+    let mut all = BTreeMap::new();
+    for (name, muted) in silences::muted(state, now) {
+        for silence in muted.silences {
+            if is_shown(silence, muted.receiver) {
+                let key = (
+                    silence.until,
+                    silence.target(),
+                    silence.is_of_admin,
+                    &silence.stack,
+                );
+                let entry = all.entry(key).or_insert_with(|| wire::ListedSilence {
+                    silence: Some(silence.into()),
+                    receivers: Vec::new(),
+                });
+                entry.receivers.push(name.to_owned());
+            }
+        }
+    }
+    all.into_values().collect()
+}
+
 impl Receivers for ReceiversRpc {
     async fn create_receiver(
         &self,
@@ -143,8 +172,44 @@ impl Receivers for ReceiversRpc {
             name => vec![admission::find(sight, name).map_err(|refusal| refused(&refusal))?],
         };
         found.sort_by(|a, b| a.name.cmp(&b.name));
-        let receivers = found.into_iter().map(|r| listed(&state, r)).collect();
-        Ok(Response::new(wire::ListReceiversReply { receivers }))
+        let now = self.0.require_cluster()?.log.now();
+        Ok(Response::new(wire::ListReceiversReply {
+            receivers: found.iter().map(|r| listed(&state, r)).collect(),
+            silences: listed_silences(&state, now, |_, r| found.iter().any(|own| own.name == r.name)),
+        }))
+    }
+
+    async fn add_silences(
+        &self,
+        request: Request<wire::AddSilencesRequest>,
+    ) -> RpcResult<wire::AddSilencesReply> {
+        let origin = RequestOrigin::of(&request).naming(Kind::Access, &request.get_ref().targets);
+        let wire::AddSilencesRequest { targets, duration_ns } = request.into_inner();
+        let (rights, author) = (origin.rights.clone(), origin.actor.name.clone());
+        let written = self.0.write(origin, move |state, now, _| {
+            let duration = Duration::from_nanos(duration_ns);
+            silences::add(Sight::new(state, &rights), &targets, duration, &author, now)
+        });
+        let (Admitted { keys, warnings, .. }, _) = written.await?;
+        let state = self.0.require_cluster()?.log.read_latest().await?;
+        let records = Vec::from_iter(keys.iter().filter_map(|key| state.object(*key)));
+        // The author sees each receiver that the silence mutes.
+        let silences = listed_silences(&state, state.time(), |silence, _| {
+            records
+                .iter()
+                .any(|record| matches!(record, Object::Access(own) if own.entry.silence() == Some(silence)))
+        });
+        Ok(Response::new(wire::AddSilencesReply { silences, warnings }))
+    }
+
+    async fn end_silences(&self, request: Request<wire::EndSilencesRequest>) -> RpcResult<wire::UpdateReply> {
+        let origin = RequestOrigin::of(&request).naming(Kind::Access, &request.get_ref().targets);
+        let (targets, rights) = (request.into_inner().targets, origin.rights.clone());
+        let written = self.0.write(origin, move |state, _, _| {
+            silences::end(Sight::new(state, &rights), &targets)
+        });
+        let (Admitted { warnings, .. }, version) = written.await?;
+        Ok(Response::new(wire::UpdateReply { version, warnings }))
     }
 
     async fn test_receiver(

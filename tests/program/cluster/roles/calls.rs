@@ -185,6 +185,8 @@ fn writes(aim: &Aim) -> Vec<Row> {
         row("ListReceivers", In(Read), team(), "localhost"),
         row("ListReceivers", Any(Read), (), "shop/team"),
         failing("TestReceiver", In(Deploy), team(), FailedPrecondition),
+        row("AddSilences", In(Deploy), m!(c::AddSilencesRequest { targets: [stack.to_owned()], duration_ns: 1u64 << 40 }), "shop/team"),
+        row("EndSilences", In(Deploy), m!(c::EndSilencesRequest { targets: [stack.to_owned()] }), ""),
         row("RemoveReceiver", In(Deploy), team(), ""),
         row("AgeRecipient", In(Deploy), m!(c::AgeRecipientRequest { stack: stack }), "age1"),
         row("FollowStack", In(Deploy), m!(c::FollowStackRequest { stack: stack, repository: repository, interval_ns: 1u64 << 40 }), ""),
