@@ -36,6 +36,7 @@ pub mod container_states;
 pub mod images;
 pub mod logs;
 pub mod nodes;
+pub mod notify;
 pub mod problems;
 pub mod process_table;
 pub mod project_containers;

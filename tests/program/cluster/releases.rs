@@ -240,6 +240,13 @@ impl Upgrade<'_> {
                 "stack follow --dialect swarm http://localhost:1/shop.git other",
                 "E_LEVEL",
             )?;
+            if self.level < 8 {
+                bed.refused(
+                    number,
+                    "notify create --remind 4h chat http://192.0.2.100",
+                    "E_LEVEL",
+                )?;
+            }
             if self.level < 6 {
                 bed.refused(number, "notify create chat http://192.0.2.100", "E_LEVEL")?;
             }

@@ -4,12 +4,12 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use client::time;
+use client::{notify, time};
 use model::Timestamp;
-use model::notify::{Receiver, ReceiverFormat};
+use model::notify::{Receiver, ReceiverFormat, Silence};
 use model::object::Confidential;
-use model::units::{format_duration, parse_duration};
-use proto::control::{CreateReceiverRequest, ListedReceiver, ReceiverRequest};
+use model::units::parse_duration;
+use proto::control::{EndSilencesRequest, ListedReceiver, ListedSilence, ReceiverRequest};
 use serde_json::{Value, json};
 
 use crate::client::{Client, Fail};
@@ -25,7 +25,7 @@ const INPUT_MAX: u64 = 64 << 10;
 pub(crate) enum Command {
     /// Create a receiver: a webhook, a topic of ntfy, a chat, a mailbox or a heartbeat
     Create(Box<ReceiverArgs>),
-    /// List receivers
+    /// List receivers and silences
     #[command(alias = "list")]
     Ls {
         /// Format output: table, json, yaml, a Go template, or `table TEMPLATE` with column headers
@@ -53,10 +53,25 @@ pub(crate) enum Command {
         #[arg(required = true, value_name = "NAME")]
         names: Vec<String>,
     },
+    /// Hold back the notifications about planned work
+    Silence {
+        /// End the silence after this time, at most 7d
+        #[arg(long = "for", value_name = "DURATION", value_parser = notify::parse_period)]
+        duration: Duration,
+        /// Nodes, stacks, services or volumes, each as NAME or KIND/NAME
+        #[arg(required = true, value_name = "NAME")]
+        targets: Vec<String>,
+    },
     /// Let the leader send a test message, and show the answer
     Test {
         /// Name of the receiver
         name: String,
+    },
+    /// End silences before their time
+    Unsilence {
+        /// Silenced objects, each as NAME or KIND/NAME
+        #[arg(required = true, value_name = "NAME")]
+        targets: Vec<String>,
     },
 }
 
@@ -94,6 +109,9 @@ pub(crate) struct ReceiverArgs {
     /// Tell also the result of each deploy
     #[arg(long)]
     deploys: bool,
+    /// Repeat the open problems at this interval
+    #[arg(long, value_name = "DURATION", value_parser = notify::parse_period)]
+    remind: Option<Duration>,
     /// Send no messages, but call the address at this interval while the cluster has a leader
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     heartbeat: Option<Duration>,
@@ -106,16 +124,25 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
     match command {
         Command::Create(args) => {
             let (replaces, receiver) = (args.replace, wanted(*args)?);
-            let request = CreateReceiverRequest {
-                receiver: Some((&receiver).into()),
-                replaces,
-            };
-            let reply = client.receivers().create_receiver(request).await?.into_inner();
+            let (name, warnings) = notify::create(client, &receiver, replaces).await?;
+            warnings.iter().for_each(|text| render::warn(text));
+            render::line(name);
+        }
+        Command::Silence { duration, targets } => {
+            let reply = notify::silence(client, targets, duration).await?;
             reply.warnings.iter().for_each(|text| render::warn(text));
-            render::line(match receiver.stack {
-                Some(stack) => format!("{stack}/{}", receiver.name),
-                None => receiver.name,
-            });
+            show_silences(&reply.silences, true)?;
+            render::line(notify::SILENCE_RULE);
+        }
+        Command::Unsilence { targets } => {
+            let request = EndSilencesRequest {
+                targets: targets.clone(),
+            };
+            let reply = client.receivers().end_silences(request).await?.into_inner();
+            reply.warnings.iter().for_each(|text| render::warn(text));
+            for target in targets {
+                render::line(target);
+            }
         }
         Command::Ls {
             format,
@@ -137,10 +164,15 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
                 no_trunc,
                 ..ListArgs::default()
             };
-            render::list(&rows(client, String::new()).await?, &columns, &how)?;
+            let (receivers, silences) = rows(client, String::new()).await?;
+            render::list(&receivers, &columns, &how)?;
+            if !silences.is_empty() && !quiet && how.format.is_none() {
+                render::line("");
+                show_silences(&silences, no_trunc)?;
+            }
         }
         Command::Inspect { format, name } => {
-            render::formatted(&rows(client, name).await?, format.as_deref())?
+            render::formatted(&rows(client, name).await?.0, format.as_deref())?
         }
         Command::Rm { names } => {
             let mut code = 0;
@@ -186,25 +218,10 @@ fn wanted(args: ReceiverArgs) -> Result<Receiver, Fail> {
         Some(address) => address,
         None => text_of(args.address_file.as_deref())?,
     };
-    let known = [
-        ("smtp", ReceiverFormat::Mail),
-        ("https://hooks.slack.com/", ReceiverFormat::Slack),
-        ("https://ntfy.sh/", ReceiverFormat::Ntfy),
-    ];
-    let host = address
-        .split('/')
-        .nth(2)
-        .unwrap_or_default()
-        .trim_end_matches(":443");
-    let of_teams = [".logic.azure.com", ".api.powerplatform.com"].map(|end| (end, ReceiverFormat::Teams));
-    let usual = (known.into_iter().find(|(start, _)| address.starts_with(start)))
-        .or(of_teams.into_iter().find(|(end, _)| host.ends_with(end)));
-    let chosen =
-        (ReceiverFormat::ALL.into_iter()).find(|format| Some(format.as_str()) == args.format.as_deref());
     Ok(Receiver {
         name: args.name,
         stack: args.stack,
-        format: chosen.or(usual.map(|(_, format)| format)).unwrap_or_default(),
+        format: notify::format_for(&address, args.format.as_deref()),
         address: Confidential(address),
         login: Confidential(text_of(args.login_file.as_deref())?),
         roots: text_of(args.ca_cert.as_deref())?,
@@ -212,32 +229,53 @@ fn wanted(args: ReceiverArgs) -> Result<Receiver, Fail> {
         mail_to: args.to,
         is_critical_only: args.severity == "critical",
         wants_deploys: args.deploys,
+        remind: args.remind,
         // In the request, 0 would stand for no heartbeat, and escape the refusal.
         heartbeat: args.heartbeat.map(|every| every.max(Duration::from_nanos(1))),
         ..Receiver::default()
     })
 }
 
-async fn rows(client: &Client, name: String) -> Result<Vec<Value>, Fail> {
-    let reply = client
-        .receivers()
-        .list_receivers(ReceiverRequest { name })
-        .await?;
-    reply.into_inner().receivers.into_iter().map(row).collect()
+fn silence_row(listed: &ListedSilence) -> Value {
+    let silence = Silence::from(listed.silence.clone().unwrap_or_default());
+    json!({
+        "Object": silence.target(),
+        "Until": silence.until.rfc3339(),
+        "Author": silence.author,
+        "Receivers": listed.receivers.join(", "),
+    })
 }
 
-fn row(listed: ListedReceiver) -> Result<Value, Fail> {
+fn show_silences(all: &[ListedSilence], no_trunc: bool) -> Result<(), Fail> {
+    let columns = [
+        ("SILENCED", "Object"),
+        ("UNTIL", "Until"),
+        ("BY", "Author"),
+        ("RECEIVERS", "Receivers"),
+    ];
+    let how = ListArgs {
+        no_trunc,
+        ..ListArgs::default()
+    };
+    render::list(&Vec::from_iter(all.iter().map(silence_row)), &columns, &how)
+}
+
+/// The rows of the receivers, and their silences.
+async fn rows(client: &Client, name: String) -> Result<(Vec<Value>, Vec<ListedSilence>), Fail> {
+    let request = ReceiverRequest { name };
+    let reply = client.receivers().list_receivers(request).await?.into_inner();
+    let silences = reply.silences;
+    let all: Result<Vec<Value>, Fail> = reply
+        .receivers
+        .into_iter()
+        .map(|own| row(own, &silences))
+        .collect();
+    Ok((all?, silences))
+}
+
+fn row(listed: ListedReceiver, silences: &[ListedSilence]) -> Result<Value, Fail> {
     let r = Receiver::try_from(listed.receiver.unwrap_or_default())?;
-    let problems = if r.is_critical_only {
-        "critical problems"
-    } else {
-        "problems"
-    };
-    let gets = match r.heartbeat {
-        Some(every) => format!("heartbeat every {}", format_duration(every)),
-        None if r.wants_deploys => format!("{problems}, deploys"),
-        None => problems.to_owned(),
-    };
+    let silences = silences.iter().filter(|own| own.receivers.contains(&r.name));
     let state = if listed.is_off {
         "off"
     } else if r.failing_since.is_some() {
@@ -254,7 +292,8 @@ fn row(listed: ListedReceiver) -> Result<Value, Fail> {
         "Login": r.login.0,
         "From": r.mail_from,
         "To": r.mail_to,
-        "Gets": gets,
+        "Gets": notify::subscriptions(&r),
+        "Silences": Vec::from_iter(silences.map(silence_row)),
         "Owner": r.owner.name,
         "Until": (listed.rights_end_ms > 0).then(|| Timestamp(listed.rights_end_ms).rfc3339()),
         "LastMessage": r.outbox.told_at.map(|at| time::ago(at.0)),

@@ -30,7 +30,7 @@ const COLUMNS: [(&str, &str); 4] = [
 #[derive(clap::Args)]
 #[command(
     after_help = "Exit codes: 0 no problem, 1 only warnings, 2 a critical problem, 3 the command cannot tell. \
-                  Fields of templates: Kind, Subject, Severity, Summary, Cause, Since, Affected, MoreAffected, Command."
+                  Fields of templates: Kind, Subject, Severity, Summary, Cause, Since, Affected, MoreAffected, Command, SilencedFor, SilencedUntil."
 )]
 pub(crate) struct Args {
     /// Show only problems that affect this stack
@@ -173,11 +173,20 @@ fn paragraph(problem: &ClusterProblem) -> String {
     let more = u32::try_from(names.count())
         .unwrap_or(u32::MAX)
         .saturating_add(problem.omitted);
+    let silence = match problem.silenced_until_ms {
+        0 => String::new(),
+        ms => format!(
+            "until {}, for {}",
+            time::shown(ms),
+            problem.silenced_for.join(", ")
+        ),
+    };
     let mut text = format!("\n{:<11}{}\n", severity(problem), one_line(&problem.summary));
     for (label, value) in [
         ("Began:", &began),
         ("Cause:", &problem.cause),
         ("Affects:", &words::names(named, more)),
+        ("Silence:", &silence),
         ("Run:", &problem.command),
     ] {
         if !value.is_empty() {
@@ -201,6 +210,8 @@ fn row(problem: &ClusterProblem) -> Value {
         "Affected": affected,
         "MoreAffected": problem.omitted,
         "Command": problem.command,
+        "SilencedFor": problem.silenced_for,
+        "SilencedUntil": (problem.silenced_until_ms > 0).then(|| time::shown(problem.silenced_until_ms)),
     })
 }
 

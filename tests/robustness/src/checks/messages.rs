@@ -27,16 +27,16 @@ pub(crate) fn include(world: &World, key: (&str, &str)) -> Outcome {
     Err(Check::ItTellsTheTruth.broken("receiver-is-not-told", key.0, key.1))
 }
 
-/// The webhook has got a card for Teams that names this receiver.
-pub(crate) fn include_card(world: &World, receiver: &str) -> Outcome {
+/// The webhook has got a card for Teams with all these words.
+pub(crate) fn include_card(world: &World, words: &[&str]) -> Outcome {
     let cards = world.alarms.cards.lock();
     if cards
         .iter()
-        .any(|card| card["body"].to_string().contains(receiver))
+        .any(|card| words.iter().all(|word| card["body"].to_string().contains(*word)))
     {
         return Ok(());
     }
-    Err(Check::ItTellsTheTruth.broken("receiver-is-not-told", "teams", receiver))
+    Err(Check::ItTellsTheTruth.broken("receiver-is-not-told", "teams", words.join(" ")))
 }
 
 /// Checks all messages of a run. `listed` are the present problems.

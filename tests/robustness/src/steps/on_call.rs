@@ -10,7 +10,7 @@ use crate::workloads::IMAGE;
 pub(crate) const STEPS: &[Action] = &[
     Action {
         name: "notify",
-        variants: &["problems", "deploys", "test", "teams"],
+        variants: &["problems", "deploys", "test", "teams", "silence"],
         needs: "notify",
         commands: &[
             "notify create",
@@ -18,6 +18,8 @@ pub(crate) const STEPS: &[Action] = &[
             "notify inspect",
             "notify test",
             "notify rm",
+            "notify silence",
+            "notify unsilence",
         ],
         run: notify,
         ..Action::USUAL
@@ -59,6 +61,7 @@ fn notify(turn: &Turn) -> Outcome {
     turn.insist("rswarm notify ls && rswarm notify inspect pager")?;
     let format = match turn.variant {
         "test" => "",
+        "silence" if world.knows("notify silence")? => return silence(turn),
         // The format has come with that option.
         "teams" if world.knows("volume restore --group")? => " --format teams",
         _ => return Ok(()),
@@ -71,9 +74,52 @@ fn notify(turn: &Turn) -> Outcome {
     turn.insist(&format!("rswarm notify test empty/{name}"))?;
     turn.attempt(&format!("rswarm notify rm empty/{name}"))?;
     if turn.variant == "teams" {
-        return messages::include_card(world, &name);
+        return messages::include_card(world, &[&name]);
     }
     messages::include(world, ("test", &format!("empty/{name}")))
+}
+
+/// Two services fit no node. A receiver is reminded of one, and hears of the other only after the end of its silence.
+fn silence(turn: &Turn) -> Outcome {
+    let (world, number) = (turn.world, turn.world.fresh());
+    let [receiver, quiet, loud] = ["nag", "quiet", "loud"].map(|word| format!("s{number}{word}"));
+    // Cards are recorded apart from the messages of the lasting receiver, whose beginnings must not come twice.
+    let line =
+        format!("rswarm notify create --replace --format teams --remind 10s {receiver} http://{WEBHOOK}/");
+    let has_level = turn.wait_until(|| match world.attempt(turn.desk(), &line)? {
+        output if output.ok() || output.all().contains("E_LEVEL") => Ok(output.ok()),
+        output => Err(Check::ItHeals.broken("command-fails", "notify", last_words(&output))),
+    })?;
+    if !has_level {
+        return Ok(());
+    }
+    turn.insist(&format!("rswarm notify silence --for 2h {quiet}"))?;
+    for name in [&quiet, &loud] {
+        create(turn, name, "--constraint node.labels.zone==none", "count 1")?;
+    }
+    let is_told = |words: &[&str]| {
+        turn.despite_troubles(|| {
+            (world.patience).until_later(messages::DELAY_MAX, || messages::include_card(world, words))
+        })
+    };
+    let outcome = is_told(&["STILL", &loud]).and_then(|()| {
+        if messages::include_card(world, &[&quiet]).is_ok() {
+            return Err(Check::ItTellsTheTruth.broken(
+                "silenced-problem-is-told",
+                "receiver",
+                quiet.as_str(),
+            ));
+        }
+        turn.insist(&format!(
+            "rswarm notify unsilence {quiet} || rswarm notify unsilence {quiet} 2>&1 | grep 'no silence'"
+        ))?;
+        is_told(&[&quiet])
+    });
+    turn.insist(&format!("rswarm service scale -d {quiet}=0 {loud}=0"))?;
+    turn.insist(&format!(
+        "rswarm notify rm {receiver} || rswarm notify rm {receiver} 2>&1 | grep 'not found'"
+    ))?;
+    outcome
 }
 
 /// Creates a service for the rest of the round.
