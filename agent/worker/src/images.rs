@@ -10,6 +10,7 @@ mod membership;
 mod registry_login;
 mod serve;
 mod spares;
+mod transients;
 
 use std::sync::Arc;
 
@@ -84,6 +85,7 @@ impl Images {
             () = self.report_inventory() => {}
             () = self.keep_room() => {}
             () = self.fetch_spares() => {}
+            () = self.sweep_transients() => {}
         }
     }
 }

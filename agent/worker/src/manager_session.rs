@@ -102,13 +102,13 @@ impl CurrentSession {
         answer.unwrap_or_else(|_| Err(Status::unavailable("no answer in time")))
     }
 
-    /// References of the images that services need for their present version, or for a rollback to the earlier version.
-    pub(crate) async fn needed_images(&self) -> Result<Vec<String>, Status> {
+    /// The images that services need for their present version or for a rollback, and the transient stacks that exist.
+    pub(crate) async fn needed_images(&self) -> Result<w::NeededImagesReply, Status> {
         let ManagerSession {
             mut client, session, ..
         } = self.get().await?;
         let reply = client.needed_images(w::NeededImagesRequest { session }).await?;
-        Ok(reply.into_inner().references)
+        Ok(reply.into_inner())
     }
 }
 

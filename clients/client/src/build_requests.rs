@@ -104,6 +104,17 @@ pub fn needs(options: &BuildOptions, dockerfile: &str) -> Result<BuildNeeds, Pla
     request.needs(dockerfile)
 }
 
+/// Lets a build read the image `with` in place of `name`, which is one of its [`needs`].
+pub fn replace_base(options: &mut BuildOptions, name: &str, with: &str) {
+    options
+        .images
+        .entry(name.to_owned())
+        .or_insert_with(|| name.to_owned());
+    for image in options.images.values_mut().filter(|image| image.as_str() == name) {
+        with.clone_into(image);
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

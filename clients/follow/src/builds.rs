@@ -21,11 +21,11 @@ use model::spec::{ImageId, ImageRef, Labels};
 use prost::Message;
 use proto::host::{BuildOptions, ImageEvent, RegistryAuth};
 use ring::digest;
-use tokio::sync::Semaphore;
 
 use crate::checkout::{Checkout, ROOT};
 use crate::git::{Git, GitAccess};
 use crate::setback::Setback;
+use crate::slots::WorkSlots;
 
 /// Longest time for the build of one image. A step that hangs must not keep its stack from all later commits.
 const BUILD_LIMIT: Duration = Duration::from_secs(3600);
@@ -39,7 +39,7 @@ pub(crate) struct CommitFrontend<'a> {
     /// The access to other repositories. It has no login.
     pub(crate) access: GitAccess,
     pub(crate) may_build: bool,
-    pub(crate) build_slots: &'a Semaphore,
+    pub(crate) build_slots: &'a WorkSlots,
     pub(crate) built: RefCell<CommitImages>,
     /// They may quote a decrypted file, so the log does not get them.
     pub(crate) warnings: RefCell<Vec<String>>,
@@ -179,13 +179,22 @@ impl CommitFrontend<'_> {
         for name in &needs.images {
             let parts = ImageRef::parse(name);
             if let Some(exact) = built.by_name.get(&parts.key()).filter(|_| parts.digest.is_none()) {
-                options.images.entry(name.clone()).or_insert_with(|| name.clone());
-                for image in options.images.values_mut().filter(|image| **image == *name) {
-                    image.clone_from(exact);
-                }
+                build_requests::replace_base(options, name, exact);
             } else if let Some(login) = self.follower.registry_login(self.seen, name)? {
                 options.logins.insert(images::registry(parts.registry()), login);
             }
+        }
+        Ok(())
+    }
+
+    /// Refuses a base that a branch could not run either. `own` has the images that this deploy has built.
+    async fn check_bases(&self, options: &BuildOptions, own: &[String]) -> Result<(), Setback> {
+        if self.seen.parent.is_none() {
+            return Ok(());
+        }
+        let needs = build_requests::needs(options, options.dockerfile_text()).map_err(Setback::lasting)?;
+        for image in needs.images.iter().filter(|image| !own.contains(image)) {
+            self.follower.check_base(self.seen, image).await?;
         }
         Ok(())
     }
@@ -220,13 +229,18 @@ impl CommitFrontend<'_> {
         {
             id
         } else {
-            let _slot = self.build_slots.acquire().await;
+            let _slot = self.build_slots.take(self.seen).await;
+            let mut own = Vec::from_iter(self.built.borrow().by_name.values().cloned());
             for (name, folder) in named {
-                let image = folder
-                    .build(client, build_requests::image_of_files(&name))
-                    .await?;
+                let of_files = BuildOptions {
+                    cache_scope: options.cache_scope,
+                    ..build_requests::image_of_files(&name)
+                };
+                let image = folder.build(client, of_files).await?;
+                own.push(image.clone());
                 options.images.insert(name, image);
             }
+            self.check_bases(&options, &own).await?;
             main.build(client, options)
                 .await?
                 .parse::<ImageId>()
@@ -263,8 +277,13 @@ impl Frontend for CommitFrontend<'_> {
     fn builds_again(&self, found: &str) -> bool {
         let is_own = is_own_image(found, &self.seen.builds);
         if is_own && !self.may_build {
+            let flag = if self.seen.parent.is_some() {
+                " and --build"
+            } else {
+                ""
+            };
             self.warn(&format!(
-                "the image {found} is not built from this commit, because builds need an administrator"
+                "the image {found} is not built from this commit, because builds need an administrator{flag}"
             ));
         }
         is_own && self.may_build
@@ -283,8 +302,14 @@ impl Frontend for CommitFrontend<'_> {
         options: BuildOptions,
     ) -> Result<ImageId, Setback> {
         if !self.may_build {
+            let rest = self
+                .seen
+                .parent
+                .as_ref()
+                .map(|parent| format!(" --build {parent}"));
             return Err(Setback::lasting(format!(
-                "service {service} needs a build, and only an administrator may build, as with `rswarm up`: push the image to a registry and name it under `image`, or let an administrator run `rswarm stack follow`"
+                "service {service} needs a build, and only an administrator may build, as with `rswarm up`: push the image to a registry and name it under `image`, or let an administrator run `rswarm stack follow{}`",
+                rest.unwrap_or_default()
             )));
         }
         self.image(client, build, options).await.map_err(|error| Setback {

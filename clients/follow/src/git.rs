@@ -7,7 +7,7 @@ mod refs;
 mod ssh;
 mod web;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io;
 use std::net::IpAddr;
@@ -238,6 +238,18 @@ impl Git {
         found
             .map(|(_, commit)| commit)
             .map_err(|error| error.during(&format!("read the repository {address}"), access))
+    }
+
+    /// Returns the names of all branches, without `refs/heads/`.
+    ///
+    /// # Errors
+    /// [`GitError`], after at most 30 seconds; also for a list that is incomplete or empty.
+    pub async fn branches(&self, address: &str, access: &GitAccess) -> Result<BTreeSet<String>, GitError> {
+        let parsed = GitAddress::read(address).map_err(GitError::lasting)?;
+        let listing = self.list(&parsed, refs::BRANCHES, access).await;
+        listing
+            .and_then(|listing| refs::branches(&listing.packets))
+            .map_err(|error| error.during(&format!("list the branches of {address}"), access))
     }
 
     /// Downloads the commit that [`Self::commit_of`] has returned. Dropping the future ends the download.

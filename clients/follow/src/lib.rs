@@ -11,6 +11,7 @@ pub mod sops;
 mod builds;
 mod restarts;
 mod setback;
+mod slots;
 mod up;
 
 // The loop on the leader, and what wakes it.

@@ -72,15 +72,20 @@ pub(crate) fn target(record: &Follow) -> (String, String) {
 /// Equal targets are due in the same second, and so share one answer. Other targets spread over the interval.
 fn regular_poll(record: &Follow, now: Duration) -> Duration {
     let mut hasher = DefaultHasher::new();
-    target(record).hash(&mut hasher);
+    let (address, mut reference) = target(record);
+    // A child polls with its parent. Otherwise it would report its deleted branch as a failure until the next list.
+    if record.parent.is_some() {
+        reference.clear();
+    }
+    (address, reference).hash(&mut hasher);
     let (interval, now) = (record.interval.as_secs().max(1), now.as_secs());
     Duration::from_secs(now + interval - (now + hasher.finish() % interval) % interval)
 }
 
 /// Whether the work for a record goes on after a change of it.
 pub(crate) fn is_same_order(old: &Follow, new: &Follow) -> bool {
-    (&old.repository, &old.image, &old.owner, old.interval)
-        == (&new.repository, &new.image, &new.owner, new.interval)
+    (&old.repository, &old.image, &old.owner, old.interval, old.birth)
+        == (&new.repository, &new.image, &new.owner, new.interval, new.birth)
 }
 
 #[cfg(test)]
@@ -111,6 +116,28 @@ mod tests {
         assert_eq!(next, due + Duration::from_secs(60));
         let all = BTreeSet::from_iter((0..200).map(|n| regular_poll(&record(&n.to_string(), "", 60), due)));
         assert!(all.len() > 40 && all.iter().all(|at| due < *at && *at <= next));
+    }
+
+    #[test]
+    fn a_child_is_due_with_its_parent_and_a_returned_branch_is_a_new_order() {
+        let parent = record("a", "", 86_400);
+        let mut child = Follow {
+            parent: Some("pre".into()),
+            birth: 7,
+            ..parent.clone()
+        };
+        child.repository.as_mut().unwrap().reference = "refs/heads/try/a".into();
+        assert_eq!(
+            regular_poll(&child, Duration::ZERO),
+            regular_poll(&parent, Duration::ZERO)
+        );
+        assert!(!is_same_order(
+            &child,
+            &Follow {
+                birth: 8,
+                ..child.clone()
+            }
+        ));
     }
 
     #[test]

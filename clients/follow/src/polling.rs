@@ -1,7 +1,7 @@
 //! The loop on the leader: one worker for each following, which sleeps until its next poll.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use model::spec::ImageRef;
 use parking_lot::Mutex;
 use prost::Message;
 use proto::host::{RegistryAuth, RegistryFailure, ResolveImageRequest};
-use tokio::sync::{Semaphore, oneshot, watch};
+use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -26,12 +26,17 @@ use crate::checkout::Checkout;
 use crate::git::{AddressRule, Git, GitAccess, KeptHistory};
 use crate::pace::{self, PollEnd, PollPace};
 use crate::setback::Setback;
+use crate::slots::WorkSlots;
 use crate::up;
 
 /// Maximum number of deploys at a time. Each has a thread and a checkout.
 const DEPLOYS_MAX: usize = 16;
 /// Maximum number of builds at a time: half of those that a node accepts.
 const BUILDS_MAX: usize = 4;
+/// The part of the deploys that all branches share, so that production never waits for them.
+const DEPLOYS_OF_CHILDREN_MAX: usize = 4;
+/// The same for builds.
+const BUILDS_OF_CHILDREN_MAX: usize = 2;
 /// Pause before the next attempt to empty the folder of checkouts.
 const FOLDER_RETRY: Duration = Duration::from_secs(10);
 /// Shortest time from the start of a poll to one for a webhook. All webhooks of that time share one poll.
@@ -46,8 +51,8 @@ struct Poller {
     git: Git,
     began: Instant,
     answers: Mutex<SharedAnswers>,
-    deploy_slots: Arc<Semaphore>,
-    build_slots: Semaphore,
+    deploy_slots: WorkSlots,
+    build_slots: WorkSlots,
 }
 
 /// Polls and deploys while this node leads. `services` are behind the gateway of the socket. Never returns.
@@ -77,8 +82,8 @@ async fn poll_while_leading(follower: Follower, services: Services, checkouts: P
         git,
         began: Instant::now(),
         answers: Mutex::new(SharedAnswers::new()),
-        deploy_slots: Arc::new(Semaphore::new(DEPLOYS_MAX)),
-        build_slots: Semaphore::new(BUILDS_MAX),
+        deploy_slots: WorkSlots::new(DEPLOYS_MAX, DEPLOYS_OF_CHILDREN_MAX),
+        build_slots: WorkSlots::new(BUILDS_MAX, BUILDS_OF_CHILDREN_MAX),
     });
     let workers = Mutex::new(BTreeMap::<String, RunningWorker>::new());
     let tell = |records: Vec<Follow>| {
@@ -144,6 +149,7 @@ impl PollWorker {
                 Instant::now() + WEBHOOK_GAP,
             );
             let end = match self.poller.follower.current(order.is_service(), &order.name) {
+                Some(seen) if seen.has_branches() => Box::pin(self.poller.poll_branches(seen)).await,
                 Some(seen) => {
                     // The push that a request announces may be younger than the due time.
                     let since = if seen.is_asked() { Instant::now() } else { due };
@@ -166,13 +172,6 @@ impl PollWorker {
     }
 
     async fn poll(&mut self, mut seen: Follow, since: Instant, requests: watch::Receiver<u64>) -> PollEnd {
-        let end_after = |error: &Setback| {
-            if error.is_passing {
-                PollEnd::Failed
-            } else {
-                PollEnd::Settled
-            }
-        };
         let (end, report) = match self.newest(&mut seen, since).await {
             Err(error) => (end_after(&error), FollowReport::PollFailed(error.cause)),
             Ok(NewestVersion { version, .. })
@@ -258,20 +257,20 @@ impl PollWorker {
     /// Returns the version that the server names.
     async fn newest(&mut self, seen: &mut Follow, since: Instant) -> Result<NewestVersion, Setback> {
         let poller = &self.poller;
-        let credentials = poller.follower.credentials(seen)?;
-        let mut question = VersionQuestion {
-            target: pace::target(seen),
-            may_reach_host: credentials.may_reach_host,
-            ..VersionQuestion::default()
-        };
-        let (address, reference) = question.target.clone();
+        let (address, reference) = pace::target(seen);
         if seen.is_service() {
+            let credentials = poller.follower.credentials(seen)?;
             let login = poller.follower.registry_login(seen, &seen.image)?;
-            question.login = login.as_ref().map(Message::encode_to_vec).unwrap_or_default();
-            question.token = seen.owner.token;
             let parts = ImageRef::parse(&seen.image);
             let present = parts.digest.unwrap_or_default();
-            present.clone_into(&mut question.present);
+            let question = VersionQuestion {
+                target: pace::target(seen),
+                may_reach_host: credentials.may_reach_host,
+                login: login.as_ref().map(Message::encode_to_vec).unwrap_or_default(),
+                token: seen.owner.token,
+                present: present.to_owned(),
+                ..VersionQuestion::default()
+            };
             let answer = self.answer.insert(poller.answers.lock().of(question));
             let mut found = answer
                 .get(
@@ -287,25 +286,7 @@ impl PollWorker {
             );
             return Ok(found);
         }
-        let mut access = git_access(seen, &credentials);
-        if !address.starts_with("http://") && !address.starts_with("https://") && access.host_keys.is_empty()
-        {
-            let first_contact = poller.answers.lock().of(question.clone());
-            let _turn = first_contact.turn().await;
-            let keys = Git::keys_to_pin(&address, &access).await?.unwrap_or_default();
-            poller.follower.report(seen, FollowReport::HostKeys(keys)).await?;
-            // Keys that a user has given meanwhile win.
-            seen.host_keys = poller
-                .follower
-                .current(false, &seen.name)
-                .ok_or_else(|| Setback::passing("the pinned host keys cannot be read"))?
-                .host_keys;
-            access.host_keys.clone_from(&seen.host_keys);
-        }
-        (question.login, question.host_keys) = (
-            credentials.login.clone().unwrap_or_default(),
-            access.host_keys.clone(),
-        );
+        let (question, access) = poller.git_question(seen).await?;
         let answer = self.answer.insert(poller.answers.lock().of(question));
         let ask = async {
             poller
@@ -319,11 +300,23 @@ impl PollWorker {
     }
 }
 
-fn git_access(seen: &Follow, credentials: &FollowCredentials) -> GitAccess {
+const fn end_after(error: &Setback) -> PollEnd {
+    if error.is_passing {
+        PollEnd::Failed
+    } else {
+        PollEnd::Settled
+    }
+}
+
+fn address_rule(may_reach_host: bool) -> Option<AddressRule> {
     let rule: AddressRule = Arc::new(is_beyond_host);
+    (!may_reach_host).then_some(rule)
+}
+
+fn git_access(seen: &Follow, credentials: &FollowCredentials) -> GitAccess {
     GitAccess {
         host_keys: seen.host_keys.clone(),
-        may_reach: (!credentials.may_reach_host).then_some(rule),
+        may_reach: address_rule(credentials.may_fetch_from_host),
         ..GitAccess::of_secret(credentials.login.as_deref().unwrap_or_default())
     }
 }
@@ -364,6 +357,55 @@ async fn digest_of(
 }
 
 impl Poller {
+    /// Returns the question to the Git server of a record, and the means to ask it. The first contact pins the host keys.
+    async fn git_question(&self, seen: &mut Follow) -> Result<(VersionQuestion, GitAccess), Setback> {
+        let credentials = self.follower.credentials(seen)?;
+        let mut question = VersionQuestion {
+            target: pace::target(seen),
+            may_reach_host: credentials.may_fetch_from_host,
+            ..VersionQuestion::default()
+        };
+        let address = question.target.0.clone();
+        let mut access = git_access(seen, &credentials);
+        if !address.starts_with("http://") && !address.starts_with("https://") && access.host_keys.is_empty()
+        {
+            let first_contact = self.answers.lock().of(question.clone());
+            let _turn = first_contact.turn().await;
+            let keys = Git::keys_to_pin(&address, &access).await?.unwrap_or_default();
+            self.follower.report(seen, FollowReport::HostKeys(keys)).await?;
+            // Keys that a user has given meanwhile win.
+            seen.host_keys = self
+                .follower
+                .current(false, &seen.name)
+                .ok_or_else(|| Setback::passing("the pinned host keys cannot be read"))?
+                .host_keys;
+            access.host_keys.clone_from(&seen.host_keys);
+        }
+        (question.login, question.host_keys) = (
+            credentials.login.clone().unwrap_or_default(),
+            access.host_keys.clone(),
+        );
+        Ok((question, access))
+    }
+
+    async fn branches(&self, seen: &mut Follow) -> Result<BTreeSet<String>, Setback> {
+        let (question, access) = self.git_question(seen).await?;
+        let address = question.target.0.clone();
+        let server = self.answers.lock().of(question);
+        let _turn = server.turn().await;
+        Ok(self.git.branches(&address, &access).await?)
+    }
+
+    /// The poll of a parent. The manager adds and ends its children, which have workers of their own.
+    async fn poll_branches(&self, mut seen: Follow) -> PollEnd {
+        let (end, report) = match self.branches(&mut seen).await {
+            Ok(branches) => (PollEnd::Settled, FollowReport::Branches(branches)),
+            Err(error) => (end_after(&error), FollowReport::PollFailed(error.cause)),
+        };
+        let reported = self.follower.report(&seen, report).await;
+        reported.map_or(PollEnd::Failed, |()| end)
+    }
+
     fn still_waits(&self, seen: &Follow, version: &str) -> bool {
         let failure = seen.failure.as_ref().filter(|failure| failure.version == version);
         !seen.is_asked() && failure.is_some_and(|failure| self.follower.must_wait(&failure.waits_for))
@@ -394,7 +436,7 @@ impl Poller {
         let Some(repository) = seen.repository.clone() else {
             return Ok(self.follower.update_image(&seen, &version, platforms).await?);
         };
-        let slot = self.deploy_slots.clone().acquire_owned().await;
+        let slot = self.deploy_slots.take(&seen).await;
         let (_wanted, unwanted) = oneshot::channel::<()>();
         // The parsers and the digests of files compute for a while without a pause.
         let thread = tokio::task::spawn_blocking(move || {
@@ -451,7 +493,7 @@ impl Poller {
             may_build: credentials.may_build,
             git: &self.git,
             access: GitAccess {
-                may_reach: access.may_reach,
+                may_reach: address_rule(credentials.may_reach_host),
                 ..GitAccess::default()
             },
             build_slots: &self.build_slots,

@@ -196,6 +196,7 @@ async fn try_deploy(
         change_reading: true,
         change_origin: seen.takes_over(),
         start_empty: seen.starts_empty(),
+        birth: seen.birth,
         ..DeployOptions::default()
     };
     let request = attempts.prepare(client, frontend, &mut project, &options).await?;

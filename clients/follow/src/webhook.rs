@@ -67,6 +67,7 @@ async fn receive(
         name,
         is_service: false,
         verb: FollowVerb::Pushed.into(),
+        purge: false,
     };
     let client = Client::<Setback>::inside(services, Some(user));
     client.follows().steer_follow(request).await.map_err(|_| failed)?;

@@ -918,18 +918,29 @@ fn a_cache_scope_shares_nothing_and_goes_alone() {
         entries.expect("a folder").count()
     };
     assert_eq!([0, 7, 8, 7, 0].map(runs_after), [1, 2, 3, 3, 3]);
-    assert_eq!((Vec::from_iter(bed.store.build_scopes()), folders()), (vec![7, 8], 3));
+    assert_eq!(
+        (Vec::from_iter(bed.store.build_scopes()), folders()),
+        (vec![7, 8], 3)
+    );
     bed.store.prune_build_scopes(|scope| scope == 7).expect("a prune");
-    assert_eq!((Vec::from_iter(bed.store.build_scopes()), folders()), (vec![8], 2));
+    assert_eq!(
+        (Vec::from_iter(bed.store.build_scopes()), folders()),
+        (vec![8], 2)
+    );
     assert_eq!([0, 8, 7].map(runs_after), [3, 3, 4]);
 }
 
 #[test]
 fn a_build_with_a_cache_scope_reads_only_the_images_that_its_dockerfile_names() {
     let bed = Bed::new();
-    for (name, line) in [("other", "COPY app /"), ("base", "ONBUILD COPY --from=other /app /")] {
-        bed.try_build(&format!("FROM scratch\n{line}"), |request| request.tags.push(name.into()))
-            .expect("a build");
+    for (name, line) in [
+        ("other", "COPY app /"),
+        ("base", "ONBUILD COPY --from=other /app /"),
+    ] {
+        bed.try_build(&format!("FROM scratch\n{line}"), |request| {
+            request.tags.push(name.into())
+        })
+        .expect("a build");
     }
     bed.build("FROM base");
     let error = |text: &str| bed.try_build(text, |request| request.cache_scope = 7).err();

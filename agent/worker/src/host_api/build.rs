@@ -9,6 +9,7 @@ use image::{
     BuildCommand, BuildEvent, BuildHost, BuildMount, BuildNetwork, BuildRequest, BuildSecret, BuildSource,
     OnProgress, Platform, PullRequest, Reference, RegistryLogin, StepEvent,
 };
+use model::object::TRANSIENT_LABEL;
 use model::spec::HOST_GATEWAY;
 use proto::host as w;
 use runtime::{
@@ -24,6 +25,7 @@ use super::ssh_agents::{AgentSocket, WaitingConnections};
 use super::{Events, HostService, QUEUE, done};
 use crate::build_containers::BuildContainer;
 use crate::containers::{HostContainers, check_memory};
+use crate::hardware;
 use crate::images::{FetchStatus, Images, credentials};
 use crate::tasks::{OWN_NAME_ADDRESS, container_config};
 use causes::{AnyError, chain};
@@ -33,17 +35,31 @@ const HOSTNAME: &str = "build";
 /// Capabilities that build commands have in addition to those of normal containers. Docker adds them too: package
 /// managers create device files, and some tools open raw sockets.
 const CAPABILITIES: [&str; 3] = ["NET_RAW", "MKNOD", "AUDIT_WRITE"];
+/// When memory runs out, the kernel ends a step before any service.
+const OOM_SCORE: i32 = 1000;
+/// Default CPU weight of a step: eight weigh as much as one container. With the lowest weight, no build would end on a busy host.
+const CPU_SHARES: u64 = 128;
+/// A tmpfs without a size gets one of so many parts of the memory. Its files count for no process, so the kernel cannot free them.
+const TMPFS_PARTS: u64 = 4;
 
 /// Starts a build and returns the stream of its events. The last event follows after the managers know the new image.
 pub(crate) fn build(
     host: &HostService,
-    options: w::BuildOptions,
+    mut options: w::BuildOptions,
     context: impl Read + Send + 'static,
     place: OwnedSemaphorePermit,
 ) -> Result<Events<w::ImageEvent>, Status> {
     let limits = options.limits.unwrap_or_default();
     check_memory(&limits).map_err(|error| Status::invalid_argument(error.to_string()))?;
-    let limits = container_config::limited(&limits.spec()?).map_err(Status::invalid_argument)?;
+    let mut limits = container_config::limited(&limits.spec()?).map_err(Status::invalid_argument)?;
+    if limits.resources.cpu_shares == 0 && host.runtime.facts().controllers.iter().any(|name| name == "cpu") {
+        limits.resources.cpu_shares = CPU_SHARES;
+    }
+    if options.cache_scope != 0 {
+        options
+            .labels
+            .insert(TRANSIENT_LABEL.into(), options.cache_scope.to_string());
+    }
     let hosts = options.hosts.into_iter().map(|h| (h.name, h.address));
     let secrets = options
         .secrets
@@ -77,6 +93,7 @@ pub(crate) fn build(
         images: options.images.into_iter().collect(),
         without_host_keys: options.without_host_keys,
         without_host_network: options.without_host_network,
+        cache_scope: options.cache_scope,
     };
     let (events, receiver) = mpsc::channel(QUEUE);
     let client = BuildClient {
@@ -332,7 +349,10 @@ impl BuildClient {
                 scratch: scratch.clone(),
             },
             BuildSource::Memory { size } => MountSource::Tmpfs(TmpfsOptions {
-                size: *size,
+                size: match *size {
+                    0 => hardware::memory().0 / TMPFS_PARTS,
+                    size => size,
+                },
                 ..TmpfsOptions::default()
             }),
             BuildSource::SshAgent { id, uid, gid, mode } => {
@@ -382,6 +402,7 @@ fn config(
         network,
         cap_add: CAPABILITIES.map(str::to_owned).into(),
         log: LogConfig::default(),
+        oom_score_adj: OOM_SCORE,
         ..limits.clone()
     }
 }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use causes::chain;
+use proto::dispatch::NeededImagesReply;
 use runtime::{ContainerInfo, ContainerState, Runtime};
 use tonic::Status;
 
@@ -62,18 +63,19 @@ impl Images {
     /// UNAVAILABLE if this node is in a cluster, but no manager answers which images the services need. INTERNAL if the containers or
     /// the images cannot be read.
     pub(crate) async fn in_use(&self) -> Result<BTreeSet<String>, Status> {
-        self.of_containers_and(self.needed_by_services().await?).await
+        self.of_containers_and(self.needed_by_services().await?.references)
+            .await
     }
 
     /// Like [`Self::in_use`], but only the containers count if no manager answers.
     pub(crate) async fn known_in_use(&self) -> Result<BTreeSet<String>, Status> {
         let needed = self.needed_by_services().await.unwrap_or_default();
-        self.of_containers_and(needed).await
+        self.of_containers_and(needed.references).await
     }
 
-    async fn needed_by_services(&self) -> Result<Vec<String>, Status> {
+    pub(super) async fn needed_by_services(&self) -> Result<NeededImagesReply, Status> {
         if self.keychain.node().is_none() {
-            return Ok(Vec::new());
+            return Ok(NeededImagesReply::default());
         }
         let asked = tokio::time::timeout(NEEDED_LIMIT, self.manager.needed_images()).await;
         let unknown = |why: &str| {
@@ -86,7 +88,10 @@ impl Images {
             .map_err(|status| unknown(status.message()))
     }
 
-    async fn of_containers_and(&self, references: Vec<String>) -> Result<BTreeSet<String>, Status> {
+    pub(super) async fn of_containers_and(
+        &self,
+        references: Vec<String>,
+    ) -> Result<BTreeSet<String>, Status> {
         let (mut ids, store) = (self.of_containers().await?, self.store.clone());
         blocking(move || {
             for reference in &references {

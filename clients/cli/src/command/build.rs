@@ -315,7 +315,8 @@ pub(crate) async fn for_service(
     let mut display = Display::new(progress);
     for (name, context) in &build.additional_contexts {
         if let deploy::BuildContext::Folder(folder) = context {
-            let image = image_of_folder(client, name, Path::new(folder), &mut display).await?;
+            let image =
+                image_of_folder(client, name, Path::new(folder), options.cache_scope, &mut display).await?;
             options.images.insert(name.clone(), image);
         }
     }
@@ -339,7 +340,7 @@ async fn named_context(client: &Client, text: &str, display: &mut Display) -> Re
     }
     Ok((
         name.to_owned(),
-        image_of_folder(client, name, folder, display).await?,
+        image_of_folder(client, name, folder, 0, display).await?,
     ))
 }
 
@@ -348,9 +349,13 @@ async fn image_of_folder(
     client: &Client,
     name: &str,
     folder: &Path,
+    cache_scope: u64,
     display: &mut Display,
 ) -> Result<String, Fail> {
-    let options = build_requests::image_of_files(name);
+    let options = BuildOptions {
+        cache_scope,
+        ..build_requests::image_of_files(name)
+    };
     let source = ContextInput::Folder(folder.to_owned(), source::ignore_rules(folder, None)?);
     send(client, source, options, &SshAgents::default(), display).await
 }

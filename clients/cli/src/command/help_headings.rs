@@ -5,7 +5,7 @@ use clap::{Arg, Command};
 /// Each heading with the long names of its options.
 #[rustfmt::skip]
 const HEADINGS: &[(&str, &str)] = &[
-    ("Project", "file compose-file compose project-name project-directory env-file profile strict"),
+    ("Project", "file compose-file compose project-name project-directory env-file profile strict expires parent"),
     ("Kubernetes and Helm", "values set set-string set-file set-json set-literal reuse-values reset-then-reuse-values reset-values version repo username password devel plain-http skip host reach keep-secrets new-secrets"),
     ("Images", "build no-build pull resolve-image with-registry-auth"),
     ("Services", "prune force-recreate no-deps always-recreate-deps no-recreate no-start renew-anon-volumes scale stop-timeout ignore-budget"),

@@ -6,6 +6,7 @@ pub(super) mod args;
 mod atomic;
 mod chart_args;
 mod config;
+mod expiry;
 pub(super) mod follow;
 mod follow_args;
 mod history;
@@ -89,6 +90,9 @@ pub(crate) enum Command {
     Follow(Box<follow_args::FollowArgs>),
     /// Stop following the repository of a stack; the stack keeps running
     Unfollow {
+        /// Remove the stacks of its branches too, with their volumes
+        #[arg(long)]
+        purge: bool,
         /// Stack that follows
         stack: String,
     },
@@ -178,7 +182,7 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
             };
         }
         Command::Follow(args) => return follow::follow(client, *args).await,
-        Command::Unfollow { stack } => follow::unfollow(client, stack).await?,
+        Command::Unfollow { stack, purge } => follow::unfollow(client, stack, purge).await?,
         Command::Logs(args) => return logs::stack_logs(client, args).await,
         Command::Ls(args) => ls(client, &args).await?,
         Command::Ps { mut list, stack } => {
@@ -213,7 +217,17 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
 
 async fn ls(client: &Client, args: &ListArgs) -> Result<(), Fail> {
     let mut stacks: BTreeMap<String, usize> = BTreeMap::new();
-    for object in client.list(Kind::Service, &args.filter).await? {
+    let (services, transients) = tokio::join!(
+        client.list(Kind::Service, &args.filter),
+        expiry::transients(client)
+    );
+    // An older manager, or one without a quorum, still lists its services.
+    let transients = transients.unwrap_or_default();
+    if args.filter.is_empty() {
+        // Such a stack holds its name and its volumes also without a service.
+        stacks.extend(transients.iter().map(|own| (own.name.clone(), 0)));
+    }
+    for object in services? {
         if let Object::Service(s) = object
             && let Some(stack) = s.spec.labels.get(STACK_LABEL)
         {
@@ -222,7 +236,16 @@ async fn ls(client: &Client, args: &ListArgs) -> Result<(), Fail> {
     }
     let rows: Vec<Value> = stacks
         .into_iter()
-        .map(|(name, services)| json!({"ID": name, "Name": name, "Services": services.to_string()}))
+        .map(|(name, services)| {
+            let own = transients.iter().find(|own| own.name == name);
+            let parent = own.and_then(|own| own.parent.as_deref()).unwrap_or_default();
+            let ends = own.map(expiry::end_of).unwrap_or_default();
+            json!({"ID": name, "Name": name, "Services": services.to_string(), "Parent": parent, "Ends": ends})
+        })
         .collect();
-    render::list(&rows, &[("NAME", "Name"), ("SERVICES", "Services")], args)
+    let mut columns = vec![("NAME", "Name"), ("SERVICES", "Services")];
+    if !transients.is_empty() {
+        columns.extend([("PARENT", "Parent"), ("ENDS", "Ends")]);
+    }
+    render::list(&rows, &columns, args)
 }

@@ -1,7 +1,11 @@
 //! Finds a branch or tag in the list that a Git server sends (gitprotocol-pack, gitprotocol-v2).
 
+use std::collections::BTreeSet;
+
 use super::GitError;
 
+/// The beginning of the whole name of each branch.
+pub(super) const BRANCHES: &str = "refs/heads/";
 /// Most bytes of a list: about 200,000 branches and tags.
 pub(super) const LIST_MAX: usize = 16 << 20;
 /// Longest name of a branch or tag, in bytes.
@@ -12,6 +16,10 @@ pub(super) fn too_long() -> GitError {
         "its list of branches and tags has more than {} MiB: delete some",
         LIST_MAX >> 20
     ))
+}
+
+fn damaged() -> GitError {
+    GitError::passing("the answer of the server is incomplete, or not that of a Git server")
 }
 
 /// Whether a text is the whole ID of a commit.
@@ -47,7 +55,6 @@ pub(super) fn request(names: &[String]) -> String {
 
 /// The lines of an answer. Lines that are no text are left out.
 pub(super) fn lines(mut packets: &[u8]) -> Result<Vec<&str>, GitError> {
-    let damaged = || GitError::passing("the answer of the server is incomplete, or not that of a Git server");
     let mut lines = Vec::new();
     while packets != b"0000" {
         let digits = packets.get(..4).and_then(|digits| str::from_utf8(digits).ok());
@@ -95,4 +102,68 @@ pub(super) fn find(packets: &[u8], reference: &str) -> Result<(String, String), 
         "" => "it has no default branch: push a commit, or name a branch".to_owned(),
         name => format!("it has no branch or tag {name}: push it, or name another one"),
     }))
+}
+
+/// Returns all branches. An empty list is an error: a new mirror gives one, and so does an answer that was cut after its greeting.
+pub(super) fn branches(packets: &[u8]) -> Result<BTreeSet<String>, GitError> {
+    let mut branches = BTreeSet::new();
+    for line in lines(packets)? {
+        let mut words = line.split([' ', '\0']);
+        match (words.next(), words.next()) {
+            (Some("#" | "version" | "shallow"), _) => {}
+            (Some(id), Some(name)) if is_id(id) => {
+                branches.extend(name.strip_prefix(BRANCHES).map(str::to_owned));
+            }
+            _ => return Err(damaged()),
+        }
+    }
+    if branches.is_empty() {
+        return Err(GitError::passing(
+            "the server lists no branch at all, so no stack is added or removed: push a branch",
+        ));
+    }
+    Ok(branches)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn answer(lines: &[&str]) -> String {
+        let packet = |line: &&str| {
+            let line = line.replace("ID", &"0".repeat(40));
+            format!("{:04x}{line}\n", line.len() + 5)
+        };
+        Vec::from_iter(lines.iter().map(packet)).concat() + "0000"
+    }
+
+    #[test]
+    fn only_a_whole_answer_is_a_list_of_branches() {
+        let (main, other) = ("ID refs/heads/main", "ID refs/heads/try/0000");
+        let greeting = answer(&["# service=git-upload-pack"]);
+        let old = greeting
+            + &answer(&[
+                "ID HEAD\0thin-pack",
+                main,
+                other,
+                "ID refs/tags/try/b",
+                "shallow ID",
+            ]);
+        for whole in [old, answer(&[main, other])] {
+            let whole = whole.as_bytes();
+            assert_eq!(Vec::from_iter(branches(whole).unwrap()), ["main", "try/0000"]);
+            for end in 0..whole.len() {
+                assert!(branches(&whole[..end]).is_err(), "{end}");
+            }
+        }
+        for lines in [
+            &[][..],
+            &["ID capabilities^{}\0"],
+            &[main, "ID"],
+            &[main, "try later"],
+            &[main, "ERR busy"],
+        ] {
+            assert!(branches(answer(lines).as_bytes()).is_err(), "{lines:?}");
+        }
+    }
 }

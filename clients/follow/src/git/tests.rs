@@ -131,6 +131,10 @@ fn token(secret: &str) -> GitAccess {
 }
 
 async fn reads_each_reference(git: &Git, folder: &TempDir, address: &str, access: &GitAccess) {
+    assert_eq!(
+        Vec::from_iter(git.branches(address, access).await.unwrap()),
+        ["main"]
+    );
     for (reference, name, page) in [
         ("", "HEAD", "two"),
         ("main", "HEAD", "two"),

@@ -102,7 +102,9 @@ impl BuildCache {
             used_ms: now_ms(),
             scope: self.scope,
         };
-        self.store.index().put(NoteKind::Step, &self.note_name(key), &note);
+        self.store
+            .index()
+            .put(NoteKind::Step, &self.note_name(key), &note);
     }
 
     /// Removes the results of build steps of some scopes, and their cache folders that no running step uses. Returns the layers

@@ -18,7 +18,7 @@ Compose lacks it, or only Swarm gives it an effect:
    secrets.template_driver, configs.name, configs.external, configs.content_base64, configs.template_driver,
    services.reach, services.allow_stacks, --reach, --set-string, --set-file, --set-json, --set-literal, --version, --repo, --devel,
    --plain-http, --username, --password, --values, --set, --skip, --host, --resolve-image, --check-index, --format, --with-registry-auth,
-   --prune, --strict, --change-dialect, --change-origin, --start-empty, --take-routes, --open-route, --ignore-budget, --atomic, --purge, --container,
+   --prune, --strict, --change-dialect, --change-origin, --start-empty, --take-routes, --open-route, --ignore-budget, --atomic, --expires, --parent, --purge, --container,
    compose create --timeout, compose create --wait, compose create --no-deps, compose create --always-recreate-deps,
    compose create --no-start, compose create --renew-anon-volumes, compose create --detach, compose exec --env-file]
 It only prints, and wording does not count:

@@ -11,6 +11,7 @@ use model::spec::Reading;
 use proto::control::{DeployStackRequest, ResolveImage};
 
 use super::chart_args::ChartArgs;
+use super::expiry::ExpiryArgs;
 use super::terminal::Terminal;
 use crate::choice::choice;
 use crate::client::{Client, Fail};
@@ -250,6 +251,8 @@ pub(crate) struct ChangeArgs {
     /// Let this route lose the login or allow that `rswarm service update` has given it (repeatable)
     #[arg(long, value_name = "HOST[/PATH]")]
     open_route: Vec<String>,
+    #[command(flatten)]
+    expiry: ExpiryArgs,
 }
 
 /// The options of a deploy that a preview does not share.
@@ -310,13 +313,19 @@ impl ChangeArgs {
             take_routes: self.take_routes,
             check_index: mode.check_index,
             is_dry_run: mode.is_dry_run,
+            birth: 0,
         };
         let (machine, terminal) = (attempts.machine()?, Terminal::new(mode.quiet));
         let found = FoundProject::find(&machine, &project, &terminal)?;
+        // A chart is loaded with the release of its stack. The grant for a parent may read that only after the claim.
+        if let Some(name) = project.name.as_ref().filter(|_| self.expiry.has_parent()) {
+            Box::pin(self.expiry.claim(client, name, mode.is_dry_run)).await?;
+        }
         let mut loaded = found
             .for_deploy(client, &terminal)
             .await?
             .load(self.prune, &terminal)?;
+        options.birth = Box::pin(self.expiry.claim(client, &loaded.name, mode.is_dry_run)).await?;
         options.prune |= self.is_up && loaded.removes_orphans();
         loaded.opens_routes.clone_from(&self.open_route);
         let request = attempts.prepare(client, &terminal, &mut loaded, &options).await?;

@@ -1,5 +1,7 @@
 //! `stack follow`, `stack unfollow` and `follow`: stacks that follow a repository, and services that follow their image.
 
+mod branches;
+
 use std::time::{Duration, Instant};
 
 use client::stack::label;
@@ -78,6 +80,9 @@ pub(crate) enum Command {
     },
     /// Print the age recipient for which SOPS encrypts the files of a stack
     Recipient {
+        /// Print the recipient for the stacks of its branches [default for a stack that follows with --branches]
+        #[arg(long)]
+        children: bool,
         /// Name of the stack, which need not exist yet
         stack: String,
     },
@@ -87,7 +92,11 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
     match command {
         Command::Ls { format, no_trunc } => {
             let all = read(client, &FollowName::default()).await?;
-            let rows = Vec::from_iter(all.iter().map(|found| row(found, no_trunc || format.is_some())));
+            let is_whole = no_trunc || format.is_some();
+            let rows = Vec::from_iter(
+                all.iter()
+                    .flat_map(|found| branches::with_skipped(&found.0, row(found, is_whole))),
+            );
             let columns = [
                 ("NAME", "Name"),
                 ("KIND", "Kind"),
@@ -116,10 +125,16 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
             steer(client, &of, FollowVerb::Pause).await?;
             render::line(of.name);
         }
-        Command::Recipient { stack } => {
+        Command::Recipient { stack, children } => {
+            if children {
+                super::atomic::require_results(client, "--children").await?;
+            }
             let reply = client
                 .follows()
-                .age_recipient(AgeRecipientRequest { stack })
+                .age_recipient(AgeRecipientRequest {
+                    stack,
+                    of_children: children,
+                })
                 .await?;
             render::line(reply.into_inner().recipient);
         }
@@ -137,6 +152,9 @@ pub(super) async fn follow(client: &Client, args: FollowArgs) -> Result<u8, Fail
         }
         // `--unset all` must not name an option that the leader does not know.
         change.replaced.remove(&FollowOption::Atomic);
+    }
+    if change.replaced.contains(&FollowOption::Branches) {
+        super::atomic::require_results(client, "--branches").await?;
     }
     check_leader_keeps(client, &wanted, &change).await?;
     let request = FollowStackRequest {
@@ -198,10 +216,15 @@ async fn check_leader_keeps(client: &Client, wanted: &Follow, change: &FollowCha
     }
 }
 
-pub(super) async fn unfollow(client: &Client, name: String) -> Result<(), Fail> {
-    let of = FollowName { service: false, name };
-    steer(client, &of, FollowVerb::End).await?;
-    render::line(of.name);
+pub(super) async fn unfollow(client: &Client, name: String, purge: bool) -> Result<(), Fail> {
+    let request = SteerFollowRequest {
+        name: name.clone(),
+        is_service: false,
+        verb: FollowVerb::End.into(),
+        purge,
+    };
+    send(client, request).await?;
+    render::line(name);
     Ok(())
 }
 
@@ -210,7 +233,12 @@ async fn steer(client: &Client, of: &FollowName, verb: FollowVerb) -> Result<(),
         name: of.name.clone(),
         is_service: of.service,
         verb: verb.into(),
+        purge: false,
     };
+    send(client, request).await
+}
+
+async fn send(client: &Client, request: SteerFollowRequest) -> Result<(), Fail> {
     let reply = client.follows().steer_follow(request).await?.into_inner();
     reply.warnings.iter().for_each(|text| render::warn(text));
     Ok(())
@@ -264,6 +292,11 @@ async fn answer(client: &Client, of: &FollowName) -> Result<Follow, Fail> {
     }
 }
 
+fn time_is_over() -> u8 {
+    render::progress("The time is over, and the cluster goes on: `rswarm follow ls` shows the result");
+    TIMED_OUT
+}
+
 /// Asks for a poll, and shows its result as `up` does. `known` is the record before the poll.
 async fn ask_and_wait(
     client: &Client,
@@ -294,8 +327,7 @@ async fn ask_and_wait(
     }
     let Ok(record) = tokio::time::timeout(wait.timeout.unwrap_or(Duration::MAX), answer(client, of)).await
     else {
-        render::progress("The time is over, and the cluster goes on: `rswarm follow ls` shows the result");
-        return Ok(TIMED_OUT);
+        return Ok(time_is_over());
     };
     let record = record?;
     before.reading = record
@@ -332,6 +364,14 @@ async fn ask_and_wait(
             record.subject()
         )));
     }
+    wait.timeout = wait.timeout.map(|limit| limit.saturating_sub(began.elapsed()));
+    if record.has_branches() {
+        let shown = Box::pin(branches::show_results(client, &record));
+        return match tokio::time::timeout(wait.timeout.unwrap_or(Duration::MAX), shown).await {
+            Ok(result) => result.map(|()| 0),
+            Err(_) => Ok(time_is_over()),
+        };
+    }
     if record.deployed_at == known.deployed_at || record.deployed.is_empty() {
         render::line(if of.service || record.deployed == known.deployed {
             format!("{} has nothing new", record.source())
@@ -360,7 +400,6 @@ async fn ask_and_wait(
         short(&record.deployed),
         record.source()
     ));
-    wait.timeout = wait.timeout.map(|limit| limit.saturating_sub(began.elapsed()));
     if of.service {
         return service::wait_for_service(client, &of.name, rollout, &wait).await;
     }
@@ -456,7 +495,7 @@ fn row((record, failed_services, end): &Listed, is_whole: bool) -> Value {
             "Secret": r.secret, "WebhookSecret": r.webhook_secret, "HostKeys": record.host_keys, "Files": r.files, "EnvFiles": r.env_files,
             "Profiles": r.profiles, "Variables": r.variables, "Prune": r.prune, "Build": r.build, "AllowForcePush": r.allow_force_push,
             "Values": r.values, "Set": r.set, "Skip": r.skip, "Host": r.host, "Reach": r.reach, "KeepSecrets": r.keeps_secrets, "NewSecrets": r.new_secrets,
-            "Dialect": r.reading().as_str(), "Atomic": r.is_atomic,
+            "Dialect": r.reading().as_str(), "Atomic": r.is_atomic, "Branches": r.branches, "MaxBranches": r.max_branches,
         })
     });
     let version = if is_whole {
@@ -470,7 +509,9 @@ fn row((record, failed_services, end): &Listed, is_whole: bool) -> Value {
     };
     json!({
         "Name": record.name,
-        "Kind": if record.is_service() { "service" } else { "stack" },
+        "Kind": if record.is_service() { "service" } else if record.has_branches() { "branches" } else { "stack" },
+        "Parent": record.parent.as_deref().unwrap_or_default(),
+        "Skipped": record.skipped,
         "Source": record.source(),
         "Interval": format_duration(record.interval),
         "RightsOf": record.owner.name,

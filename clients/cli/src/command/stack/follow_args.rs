@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::builder::PossibleValuesParser;
+use clap::builder::{NonEmptyStringValueParser, PossibleValuesParser};
 use model::object::{Follow, FollowChange, FollowOption, FollowedRepository};
 use model::units::parse_duration;
 
@@ -27,6 +27,12 @@ pub(crate) struct FollowArgs {
     repository: Option<String>,
     /// Name of the stack
     stack: String,
+    /// Keep a stack STACK-NAME for each branch that matches, such as 'try/*', and remove it with its volumes when the branch goes
+    #[arg(long, value_name = "PATTERN", value_parser = NonEmptyStringValueParser::new())]
+    branches: Option<String>,
+    /// Keep at most this number of stacks for branches [default: 10]
+    #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u32).range(1..))]
+    max_branches: Option<u32>,
     /// Time between two polls [default: 1m]
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     interval: Option<Duration>,
@@ -57,7 +63,7 @@ pub(crate) struct FollowArgs {
     /// Remove services of the stack that are no longer in its files
     #[arg(long, visible_alias = "remove-orphans")]
     prune: bool,
-    /// Build the image of each service that has `build`, also if it has `image` and that image exists
+    /// Build the image of each service that has `build`, also if it has `image` and that image exists; branches build only with this option
     #[arg(long)]
     build: bool,
     /// Let the first deploy replace a stack of another origin or dialect; data in its project folder does not come along
@@ -72,7 +78,7 @@ pub(crate) struct FollowArgs {
     /// Take the deploy of a commit back if a part fails, as `up --atomic` does, and go on following; --timeout ends only the wait
     #[arg(long)]
     atomic: bool,
-    /// Remove a stored option; `all` keeps only the dialect and the keys of the ssh server (repeatable)
+    /// Remove a stored option; `all` keeps only the dialect, the options for branches and the keys of the ssh server (repeatable)
     #[arg(long, value_name = "OPTION", value_delimiter = ',', value_parser = removable_options())]
     unset: Vec<String>,
     /// Remove a stored variable (repeatable)
@@ -125,6 +131,8 @@ impl FollowArgs {
             new_secrets: choices.new_secrets,
             has_swarm_dialect: self.dialect.as_deref() == Some("swarm"),
             is_atomic: self.atomic,
+            branches: self.branches.clone().unwrap_or_default(),
+            max_branches: self.max_branches.unwrap_or(0),
         };
         let mut host_keys = String::new();
         if let Some(file) = &self.known_hosts {
@@ -170,11 +178,16 @@ impl FollowArgs {
             O::NewSecrets => !given.new_secrets.is_empty(),
             O::Dialect => self.dialect.is_some(),
             O::Atomic => self.atomic,
+            O::Branches => self.branches.is_some(),
+            O::MaxBranches => self.max_branches.is_some(),
             // These join the stored ones.
             O::Env | O::Set => false,
         };
         let is_unset = |option: O| {
-            let is_of_all = !matches!(option, O::Source | O::KnownHosts | O::Dialect);
+            let is_of_all = !matches!(
+                option,
+                O::Source | O::KnownHosts | O::Dialect | O::Branches | O::MaxBranches
+            );
             self.unset
                 .iter()
                 .any(|name| name == option.name() || (name == "all" && is_of_all))

@@ -9,7 +9,7 @@ use crate::render;
 // The option that `stack rm` and `down` share.
 #[derive(clap::Args, Default)]
 pub(crate) struct PurgeArgs {
-    /// Forget the stack and its secrets at once, so that `rswarm stack rollback` cannot bring it back
+    /// Forget the stack and its secrets at once, so that `rswarm stack rollback` cannot bring it back; the stack of a branch, or one that expires, also loses its volumes
     #[arg(long)]
     pub(crate) purge: bool,
 }

@@ -1,9 +1,10 @@
 //! Checks the builds of a deploy, and puts them in order.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use deploy::{Build, BuildContext, Problem, ServiceBuild};
-use model::spec::{ImageRef, ServiceSpec};
+use model::object::built_image_name;
+use model::spec::{ImageRef, ServiceSpec, StackSpec};
 use proto::host::{BuildHostName, BuildOptions, Image};
 
 use crate::build_requests;
@@ -167,6 +168,42 @@ pub(crate) fn plan<'a>(
     }
 }
 
+/// Gives the builds of a transient stack their own names and cache, because its files also describe production. `birth` 0 changes nothing.
+pub(crate) fn set_apart(jobs: &mut [BuildJob<'_>], stack: &mut StackSpec, birth: u64) {
+    if birth == 0 {
+        return;
+    }
+    let prefix = format!("{}_", stack.namespace);
+    let mut renamed = BTreeMap::<String, String>::new();
+    for job in jobs {
+        let options = &mut job.options;
+        let mut bases = build_requests::needs(options, options.dockerfile_text())
+            .unwrap_or_default()
+            .images;
+        bases.extend(options.images.values().cloned());
+        for base in &bases {
+            let parts = ImageRef::parse(base);
+            if let Some(name) = renamed.get(&parts.key()).filter(|_| parts.digest.is_none()) {
+                build_requests::replace_base(options, base, name);
+            }
+        }
+        // A companion is named SERVICE/CONTAINER, and the slash would name a registry.
+        let service = stack.services[job.services[0]].name.replace('/', ".");
+        let name = built_image_name(
+            &stack.namespace,
+            service.strip_prefix(&prefix).unwrap_or(&service),
+            birth,
+        );
+        for tag in std::mem::replace(&mut options.tags, vec![name.clone()]) {
+            renamed.insert(ImageRef::parse(&tag).key(), name.clone());
+        }
+        options.cache_scope = birth;
+        for number in &job.services {
+            stack.services[*number].task.container.image.clone_from(&name);
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use deploy::BuildWhen;
@@ -179,8 +216,19 @@ mod tests {
     }
 
     fn with_jobs<T>(given: &[(&str, &str)], each: impl Fn(BuildJob<'_>) -> T) -> Result<Vec<T>, usize> {
+        with_birth(given, 0, each)
+    }
+
+    fn with_birth<T>(
+        given: &[(&str, &str)],
+        birth: u64,
+        each: impl Fn(BuildJob<'_>) -> T,
+    ) -> Result<Vec<T>, usize> {
         let service = |(image, _): &(&str, &str)| {
-            let mut spec = ServiceSpec::default();
+            let mut spec = ServiceSpec {
+                name: format!("pre-a_{image}"),
+                ..ServiceSpec::default()
+            };
             spec.task.container.image = (*image).into();
             spec
         };
@@ -202,8 +250,36 @@ mod tests {
         };
         let services: Vec<_> = given.iter().map(service).collect();
         let builds: Vec<_> = given.iter().map(build).collect();
-        let jobs = plan(&services, builds.iter().enumerate()).map_err(|problems| problems.len())?;
+        let mut jobs = plan(&services, builds.iter().enumerate()).map_err(|problems| problems.len())?;
+        let mut stack = StackSpec {
+            namespace: "pre-a".into(),
+            services,
+            ..StackSpec::default()
+        };
+        set_apart(&mut jobs, &mut stack, birth);
+        for job in &jobs {
+            assert_eq!(
+                stack.services[job.services[0]].task.container.image,
+                job.options.tags[0]
+            );
+        }
         Ok(jobs.into_iter().map(each).collect())
+    }
+
+    #[test]
+    fn a_transient_stack_moves_no_tag_and_builds_on_its_own_images() {
+        let given = [("team/app", "FROM base:latest"), ("base", "FROM base")];
+        let got = with_birth(&given, 7, |BuildJob { options, .. }| {
+            let needs = build_requests::needs(&options, options.dockerfile_text()).unwrap();
+            format!("{:?} {:?} {}", options.tags, needs.images, options.cache_scope)
+        });
+        assert_eq!(
+            got.unwrap(),
+            [
+                r#"["pre-a-base-7"] {"base"} 7"#,
+                r#"["pre-a-team.app-7"] {"pre-a-base-7"} 7"#
+            ]
+        );
     }
 
     #[test]

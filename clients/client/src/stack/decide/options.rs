@@ -34,6 +34,8 @@ pub struct DeployOptions {
     pub check_index: Option<u64>,
     /// Whether the request is only for a plan. Then nothing is built, pulled or stored, and no cluster is made.
     pub is_dry_run: bool,
+    /// The birth of the stack if it ends by itself, as `ClaimStack` returns it; 0: the stack is meant to last.
+    pub birth: u64,
 }
 
 /// What the command says about images.

@@ -68,7 +68,8 @@ impl<F: Frontend> Deploy<'_, F> {
                 spec.renews_image && stored.iter().any(|old| old.task.container.image == *name)
             };
         }
-        let jobs = self.resolve(images, stored).await?;
+        let mut jobs = self.resolve(images, stored).await?;
+        builds::set_apart(&mut jobs, &mut self.stack, self.options.birth);
         let built: BTreeSet<usize> = jobs.iter().flat_map(|job| job.services.clone()).collect();
         if self.options.is_dry_run {
             self.keep_image_volumes(self.client, stored, &built).await?;
@@ -347,6 +348,7 @@ impl<F: Frontend> Deploy<'_, F> {
             resolve_image: self.options.images.resolve.unwrap_or(ResolveImage::Always).into(),
             change_reading: self.options.change_reading,
             check_index: self.options.check_index,
+            birth: self.options.birth,
             built: built
                 .iter()
                 .map(|n| self.stack.services[*n].name.clone())

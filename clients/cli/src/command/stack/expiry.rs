@@ -1,0 +1,68 @@
+//! The options that let a stack end by itself, and the list of such stacks.
+
+use std::time::Duration;
+
+use model::object::{Transient, TransientLife};
+use model::units::parse_duration;
+use proto::control::{ClaimStackRequest, ListFollowsRequest};
+
+use crate::client::{Client, Fail};
+
+// Options for a stack that expires.
+#[derive(clap::Args, Default)]
+pub(super) struct ExpiryArgs {
+    /// Remove the stack with its volumes and built images this long after its last deploy, such as 72h; its name must be new
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    expires: Option<Duration>,
+    /// Give the stack that expires the grants, policy, quota and logins of NAME; its own name must begin with NAME-
+    #[arg(long, value_name = "NAME", requires = "expires", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    parent: Option<String>,
+}
+
+impl ExpiryArgs {
+    pub(super) const fn has_parent(&self) -> bool {
+        self.parent.is_some()
+    }
+
+    /// Claims the name, and returns the birth of its stack; 0 without `--expires`. A dry run only looks it up.
+    pub(super) async fn claim(&self, client: &Client, stack: &str, is_dry_run: bool) -> Result<u64, Fail> {
+        let Some(expires) = self.expires else { return Ok(0) };
+        super::atomic::require_results(client, "--expires").await?;
+        if is_dry_run {
+            let all = transients(client).await?;
+            return Ok(all
+                .iter()
+                .find(|own| own.name == stack)
+                .map_or(0, |own| own.birth));
+        }
+        let request = ClaimStackRequest {
+            stack: stack.to_owned(),
+            parent: self.parent.clone().unwrap_or_default(),
+            expires_ns: u64::try_from(expires.as_nanos()).unwrap_or(u64::MAX),
+        };
+        Ok(client.follows().claim_stack(request).await?.into_inner().birth)
+    }
+}
+
+/// The stacks that end by themselves.
+pub(super) async fn transients(client: &Client) -> Result<Vec<Transient>, Fail> {
+    let reply = client
+        .follows()
+        .list_follows(ListFollowsRequest::default())
+        .await?;
+    Ok(reply
+        .into_inner()
+        .transients
+        .into_iter()
+        .map(Into::into)
+        .collect())
+}
+
+/// When a stack ends, for a list.
+pub(super) fn end_of(stack: &Transient) -> String {
+    match &stack.life {
+        _ if stack.ending.is_some() => "now".to_owned(),
+        TransientLife::Branch(branch) => format!("with the branch {}", branch.escape_debug()),
+        TransientLife::Expires { at, .. } => client::time::shown(at.0),
+    }
+}
