@@ -10,6 +10,7 @@ pub(crate) mod layout;
 pub(crate) mod lists;
 pub(crate) mod login;
 pub(crate) mod node;
+pub(crate) mod notify;
 pub(crate) mod overview;
 pub(crate) mod paging;
 pub(crate) mod parts;

@@ -67,13 +67,14 @@ fn tour(bed: &Bed) -> Outcome {
     tour.browser.open(&link)?;
     tour.browser.shows("nav", "Services")?;
     type Part = fn(&Tour) -> Outcome;
-    let parts: [(&str, Part); 9] = [
+    let parts: [(&str, Part); 10] = [
         ("pages", every_page_shows_markup_as_text),
         ("terminal", a_terminal_runs_programs),
         ("logs", logs_follow_and_can_be_searched),
         ("live pages and actions", a_change_reaches_the_open_page),
         ("deploy", a_deploy_applies_the_plan_that_was_shown),
         ("empty start", a_renamed_volume_needs_the_check_box),
+        ("notifications", a_receiver_is_added_and_silenced),
         ("another origin", another_origin_changes_nothing),
         ("revocation", a_revocation_ends_a_terminal),
         ("the check for errors", the_browser_reports_a_violation),
@@ -308,6 +309,44 @@ fn a_renamed_volume_needs_the_check_box(tour: &Tour) -> Outcome {
         })?;
     }
     Ok(())
+}
+
+fn a_receiver_is_added_and_silenced(tour: &Tour) -> Outcome {
+    let (bed, browser) = (tour.bed, &tour.browser);
+    bed.ok(
+        1,
+        "service create -d -q --name shy --constraint node.labels.zone==none web:v1",
+    )?;
+    let web = crate::notifications::HookCalls::default().listen(bed)?;
+    let closed = std::net::SocketAddr::new(web.ip(), 1);
+    for (name, address, result) in [
+        ("pager", web, "has accepted the test"),
+        ("pager", closed, "exists already"),
+        ("typo", closed, "has failed"),
+    ] {
+        tour.open("/notifications/receiver")?;
+        browser.fill("main [name=name]", name)?;
+        browser.fill("[name=address]", &format!("http://{address}/s3cret"))?;
+        browser.fill("[name=remind]", &format!("4h{ENTER}"))?;
+        browser.shows("main", result)?;
+        browser.wait("!(location.href + $('html').outerHTML).includes('s3cret')")?;
+    }
+    browser.shows("main", "reminders every 4h")?;
+    bed.ok(1, "notify rm typo")?;
+
+    browser.click("a[href$='/silence']")?;
+    browser.fill("[name=targets]", "shy")?;
+    browser.fill("[name=for]", &format!("200d{ENTER}"))?;
+    browser.shows("main", "between 1s and 7d")?;
+    browser.fill("[name=for]", &format!("2h{ENTER}"))?;
+    browser.shows("main", "service/shy")?;
+    contains(&bed.ok(1, "notify ls")?, "service/shy")?;
+    tour.open("/")?.shows(".problems", "Silenced for pager")?;
+    browser.click("nav a[href='/notifications']")?;
+    browser.click("form[action$=unsilence] button")?;
+    browser.shows("main", "Nothing is silenced")?;
+    bed.refused(1, "notify unsilence shy", "no silence")?;
+    bed.ok(1, "notify rm pager").map(drop)
 }
 
 /// Another port of the same name is the same site, so the browser sends the cookie with its requests.

@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::io::{self, BufRead, BufReader, Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::{Arc, Mutex};
@@ -67,9 +67,24 @@ fn mails(mailbox: &Path, starts: &[&str]) -> io::Result<usize> {
 
 /// The path and the body of each request to the web server.
 #[derive(Clone, Default)]
-struct HookCalls(Arc<Mutex<Vec<(String, String)>>>);
+pub(crate) struct HookCalls(Arc<Mutex<Vec<(String, String)>>>);
 
 impl HookCalls {
+    /// Starts the web server on the machine outside the cluster, and returns its address.
+    pub(crate) fn listen(&self, bed: &Bed) -> Result<SocketAddr, Failed> {
+        let listener = hosts::inside(&bed.hosts.outside(), || {
+            TcpListener::bind((Hosts::outside_address(), 0))
+        })??;
+        let (web, served) = (listener.local_addr()?, self.clone());
+        std::thread::spawn(move || {
+            for stream in listener.incoming().map_while(Result::ok) {
+                let served = served.clone();
+                std::thread::spawn(move || served.serve(&stream));
+            }
+        });
+        Ok(web)
+    }
+
     /// Answers a request, but none for `/hangs`, and not the first one for `/late` about the service.
     fn serve(&self, mut stream: &TcpStream) -> Outcome {
         let (mut reader, mut head) = (BufReader::new(stream), String::new());
@@ -150,16 +165,7 @@ fn create_mail_receivers(bed: &Bed, dir: &Path) -> Outcome {
 pub(crate) fn receivers_are_told_although_the_leader_dies(bed: &Bed) -> Outcome {
     let (dir, calls) = (bed.hosts.dir().join("postfix"), HookCalls::default());
     let _postfix = MailServer::start(bed, &dir)?;
-    let listener = hosts::inside(&bed.hosts.outside(), || {
-        TcpListener::bind((Hosts::outside_address(), 0))
-    })??;
-    let (web, served) = (listener.local_addr()?, calls.clone());
-    std::thread::spawn(move || {
-        for stream in listener.incoming().map_while(Result::ok) {
-            let served = served.clone();
-            std::thread::spawn(move || served.serve(&stream));
-        }
-    });
+    let web = calls.listen(bed)?;
     create_mail_receivers(bed, &dir)?;
     for (name, flags) in [
         ("hangs", ""),

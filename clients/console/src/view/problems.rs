@@ -5,7 +5,7 @@ use model::Timestamp;
 use proto::control::ListProblemsReply;
 use proto::types::{AffectedObject, ClusterProblem};
 
-use super::parts::{Tone, ago, badge, card, command, counted, cut, encoded, link, notice, sentence};
+use super::parts::{Tone, ago, ahead, badge, card, command, counted, cut, encoded, link, notice, sentence};
 
 /// Maximum number of problems on a page. The most severe ones come first.
 const PROBLEMS_MAX: usize = 20;
@@ -63,6 +63,12 @@ fn entry(problem: &ClusterProblem, now: Timestamp) -> Markup {
                         span { "Affects:" }
                         @for affected in &problem.affected { span { (affected.kind) " " (object(affected)) } }
                         @if problem.omitted > 0 { span { "and " (problem.omitted) " more" } }
+                    }
+                }
+                @if problem.silenced_until_ms > 0 {
+                    p.muted {
+                        a href="/notifications" { "Silenced" } " for " (cut(&problem.silenced_for.join(", ")))
+                        "; that ends " (ahead(Timestamp(problem.silenced_until_ms), now))
                     }
                 }
                 @if !problem.command.is_empty() { (command(&problem.command)) }
