@@ -189,7 +189,7 @@ services:
 services:
   a: {image: x, userns_mode: auto}
   b: {image: x, userns_mode: auto, network_mode: "service:a"}
-  c: {image: x, companions: [{name: own, image: x, userns_mode: host}]}
+  c: {image: x}
   d: {image: x, userns_mode: host, network_mode: "service:c"}
 --- # refused: a user namespace for one container of a task
 services:

@@ -233,6 +233,9 @@ fn container(sheet: &mut Sheet, task: &TaskSpec) {
     sheet.line_if_set(" Dir", &c.dir);
     sheet.line_if_set(" Init", c.init.map_or(String::new(), |init| init.to_string()));
     sheet.line_if_set(" User", &c.user);
+    if task.own_users {
+        sheet.line(" User Namespace", "auto");
+    }
     if !c.cap_add.is_empty() || !c.cap_drop.is_empty() {
         sheet.head("Capabilities");
         sheet.line_if_set(" Add", list(&c.cap_add));

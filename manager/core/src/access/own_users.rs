@@ -1,10 +1,10 @@
 //! A policy's demand for user namespaces. Like a quota, it also holds for administrators.
 
-use model::object::Object;
+use model::object::{Object, Service};
 use model::policy::NO_STACK;
 use model::spec::{ATTACHMENT_LABEL, ServiceSpec};
 
-use crate::admit::{Refusal, RefusalKind};
+use crate::admit::{Refusal, RefusalKind, atomic};
 use crate::state::{State, stack_of_service};
 use crate::txn::{Action, Txn};
 
@@ -19,6 +19,20 @@ fn has_host_users(spec: &ServiceSpec) -> bool {
             .task
             .containers()
             .any(|own| own.labels.contains_key(ATTACHMENT_LABEL))
+}
+
+/// Whether a service had the users of its node before an atomic deploy that is still undecided.
+fn may_be_taken_back(state: &State, service: &Service) -> bool {
+    let Some(stack) = stack_of_service(service).and_then(|name| state.stack(name)) else {
+        return false;
+    };
+    let open = stack
+        .history
+        .iter()
+        .filter(|revision| stack.result(revision.number).and_then(atomic::due_at).is_some());
+    open.flat_map(|revision| revision.before.iter()).any(|object| {
+        matches!(object, Object::Service(was) if was.spec.name == service.spec.name && !was.spec.task.own_users)
+    })
 }
 
 /// Refuses a request that leaves one more service without its demanded namespace, such as a rollback.
@@ -36,7 +50,7 @@ pub(super) fn check(before: &State, txn: &Txn) -> Result<(), Refusal> {
             let leaving = old.previous_spec.as_ref().filter(|_| old.is_between_specs());
             !old.spec.task.own_users || leaving.is_some_and(|spec| spec.task == new.spec.task)
         });
-        if !had_host_users {
+        if !had_host_users && !may_be_taken_back(before, new) {
             let stack = stack.unwrap_or(NO_STACK);
             return Err(Refusal::new(
                 RefusalKind::Policy,

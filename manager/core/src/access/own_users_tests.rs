@@ -43,12 +43,12 @@ fn a_demand_holds_from_the_next_deploy_on_for_everybody() {
         let second = web(&sim).1;
         assert_eq!(sim.deploy_as(user, &shop), "");
         assert_eq!(web(&sim), (true, second));
+        sim.run(30);
         let said = sim.update_as(user, "shop_web", |s| {
             s.task.own_users = false;
             s.task.container.env.push("A=1".into());
         });
         says(said, "without the user namespace");
-        sim.edit_web_to_rest();
         says(sim.roll_back_as(user, first), "without the user namespace");
 
         sim.change_policy(&demand(false));
@@ -99,6 +99,7 @@ fn a_node_that_cannot_map_users_gets_no_such_task() {
         shop.services[0].task.own_users = true;
         let said = sim.deploy_as("admin", &shop);
         if let [number] = unable {
+            sim.run(5);
             let id = service_named(&sim.state, "shop_web").unwrap().id;
             let nodes = Vec::from_iter(sim.state.tasks_of_service(id).map(|task| task.node));
             assert_eq!(nodes, [Some(NodeId(3 - *number))]);
