@@ -12,6 +12,8 @@ mod autoscale;
 mod bed;
 #[path = "common/begins.rs"]
 mod begins;
+#[path = "cluster/branches.rs"]
+mod branches;
 #[path = "cluster/browser.rs"]
 mod browser;
 #[path = "cluster/certificates.rs"]
@@ -617,6 +619,21 @@ const ALL: &[(&str, Start, Scenario)] = &[
         following::a_stack_follows_its_repository,
     ),
     (
+        "some branches come and go while leaders die",
+        Start::Cluster(3, 0),
+        branches::some_come_and_go,
+    ),
+    (
+        branches::LONG_SCENARIO,
+        Start::Cluster(3, 1),
+        branches::a_hundred_come_and_go,
+    ),
+    (
+        "only its branch or its time ends a stack",
+        Start::Cluster(1, 0),
+        branches::only_its_branch_or_its_time_ends_a_stack,
+    ),
+    (
         "lost files of a volume need an operator",
         Start::Cluster(1, 1),
         volumes::lost_files_need_an_operator,
@@ -871,6 +888,8 @@ const ON_DATABASES: &[(&str, Start, Scenario)] = &[
 
 /// Scenarios that take more than a minute. Only `.ci/all` runs them.
 const BEFORE_A_RELEASE: &[&str] = &[
+    // It builds 100 images, and waits for 20 elections.
+    branches::LONG_SCENARIO,
     // A table covers its decisions.
     "copies of hosts are refused",
     // Each takes about a minute. The upgrades from the last two releases run with every change.

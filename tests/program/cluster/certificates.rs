@@ -25,7 +25,7 @@ const STEPS: [&str; 7] = [
 const EAB_KEY: &str = "zWNDZM6eQGHWpSRTPal5eIUYFTu7EajVIoguysqZ9wG44nMEtx3MUAsUDkMTQ12W";
 
 /// pebble and its name server, on the machine outside the cluster.
-struct Pebble<'a> {
+pub(crate) struct Pebble<'a> {
     bed: &'a Bed,
     dir: PathBuf,
     address: Ipv4Addr,
@@ -43,7 +43,7 @@ impl Drop for Pebble<'_> {
 
 impl<'a> Pebble<'a> {
     /// Starts an authority for which all names lead to the last host.
-    fn start(bed: &'a Bed, http_port: u16, valid_seconds: u64) -> Result<Self, Failed> {
+    pub(crate) fn start(bed: &'a Bed, http_port: u16, valid_seconds: u64) -> Result<Self, Failed> {
         let last = bed.hosts.all().last().ok_or("no host")?.address();
         let ([a, b, c, _], dir) = (last.octets(), bed.hosts.dir().join("pebble"));
         let address = Ipv4Addr::new(a, b, c, 200);
@@ -108,7 +108,7 @@ impl<'a> Pebble<'a> {
         said.status.success().then_some(()).ok_or_else(failed)
     }
 
-    fn eventually(&self, line: &str) -> Outcome {
+    pub(crate) fn eventually(&self, line: &str) -> Outcome {
         until(line, PATIENCE, || {
             Ok(self.run(line).map_err(|failed| text_of(&failed)))
         })
@@ -126,7 +126,7 @@ impl<'a> Pebble<'a> {
     }
 
     /// The command that makes it the authority of the cluster.
-    fn update(&self) -> String {
+    pub(crate) fn update(&self) -> String {
         let (address, dir) = (self.address, self.dir.display());
         format!(
             "swarm update --acme https://{address}:14000/dir --acme-ca-cert {dir}/own.pem --acme-email ops@example.com \

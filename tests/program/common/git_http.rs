@@ -67,7 +67,8 @@ impl HttpRepository {
         self.git("rev-parse HEAD")
     }
 
-    fn git(&self, line: &str) -> Result<String, Box<dyn Error>> {
+    /// Runs `git` in the repository, and returns its output.
+    pub(crate) fn git(&self, line: &str) -> Result<String, Box<dyn Error>> {
         let done = Command::new("git")
             .args(line.split(' '))
             .current_dir(&self.folder)

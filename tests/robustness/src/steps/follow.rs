@@ -10,7 +10,7 @@ use crate::checks::commits;
 use crate::cluster::text;
 use crate::repository;
 use crate::violation::{Check, Outcome};
-use crate::workloads::{BLOG, Workload};
+use crate::workloads::{BLOG, GIT_SERVER, Workload};
 use crate::world::deployed;
 
 /// In this time, the leader polls several times.
@@ -72,6 +72,14 @@ pub(crate) const STEPS: &[Action] = &[
         variants: &["pause", "unfollow"],
         commands: &["follow pause", "stack unfollow", "stack follow"],
         run: take_a_break,
+        ..FOLLOW
+    },
+    Action {
+        name: "follow-transient",
+        variants: &["deleted", "purged", "expired"],
+        harm: Harm::None,
+        needs: "stack unfollow --purge",
+        run: transient,
         ..FOLLOW
     },
     Action {
@@ -267,4 +275,72 @@ fn take_a_break(turn: &Turn) -> Outcome {
         turn.insist(&Workload::Follow.deploy(&pushed.version))?;
     }
     pushed.arrives(turn).map(drop)
+}
+
+/// The stack of a branch, or one that expires, runs for a while, and then goes with all that it has made.
+fn transient(turn: &Turn) -> Outcome {
+    let parent = format!("brief{}", turn.world.fresh());
+    let (stack, folder) = (format!("{parent}-a"), format!("git/{parent}"));
+    let in_repository = |line: &str| repository::type_in(turn.world, &format!("cd {folder} && {line}"));
+    repository::type_in(turn.world, &format!("git init -q -b main {folder}"))?;
+    let file = turn.world.cluster.lan().join(&folder).join("compose.yaml");
+    std::fs::write(&file, include_str!("../../files/brief.yml"))?;
+    in_repository(
+        "git add . && git -c user.name=ann -c user.email=ann@blog.test commit -qm a && git branch try/a",
+    )?;
+    turn.insist(&format!(
+        "rswarm policy allow {parent} --managers --image 127.0.0.1:5000/app"
+    ))?;
+    let deploy = |time: &str| {
+        format!(
+            "rswarm stack deploy -d --expires {time} --parent {parent} -c {} {stack}",
+            file.display()
+        )
+    };
+    turn.insist(&match turn.variant {
+        "expired" => deploy("1h"),
+        _ => format!("rswarm stack follow -d --interval 1s --branches 'try/*' http://{GIT_SERVER}/{parent}/.git {parent}"),
+    })?;
+    turn.wait_until(|| {
+        let tasks = turn.world.cluster.ask(
+            turn.world.manager(),
+            &format!("stack ps --format {{{{.CurrentState}}}} {stack}"),
+        )?;
+        if tasks.out.contains("Running") {
+            return Ok(());
+        }
+        if turn.variant != "expired" && turn.round.may_lose_tasks() {
+            turn.attempt(&format!("rswarm follow poll -d {parent}"))?;
+        }
+        Err(Check::SuccessHasItsEffect.broken("transient-does-not-run", "brief", tasks.all()))
+    })?;
+    match turn.variant {
+        "expired" => drop(turn.insist(&deploy("10s"))?),
+        "deleted" => drop(in_repository("git branch -qD try/a")?),
+        _ => {}
+    }
+    if turn.variant != "purged" {
+        turn.wait_until(|| is_unlisted(turn, &stack))?;
+    }
+    turn.wait_until(|| {
+        let inspect = format!("follow inspect {parent}");
+        if turn.world.cluster.ask(turn.world.manager(), &inspect)?.ok() {
+            turn.attempt(&format!("rswarm stack unfollow --purge {parent}"))?;
+        }
+        is_unlisted(turn, &parent)
+    })
+}
+
+/// No list has an object whose name begins so.
+fn is_unlisted(turn: &Turn, name: &str) -> Outcome {
+    for kind in ["follow", "stack", "network", "volume"] {
+        let rows = turn
+            .world
+            .cluster
+            .read(turn.world.manager(), &format!("{kind} ls --format json"))?;
+        if let Some(row) = rows.iter().find(|row| text(row, "Name").starts_with(name)) {
+            return Err(Check::NothingIsLeft.broken("transient-is-left", kind, row.to_string()));
+        }
+    }
+    Ok(())
 }
