@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::fs::DirBuilder;
 use std::net::IpAddr;
 use std::os::unix::fs::DirBuilderExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -269,6 +269,7 @@ impl Agent {
                 volume_disk,
                 level: config.level,
                 generic: config.generic,
+                cannot_map_users: crate::blocking::in_place(|| cannot_map_users(&runtime, &config.data_dir)),
                 ingress_addresses: config.ingress.described(),
                 ..NodeDescription::default()
             },
@@ -536,6 +537,21 @@ impl Agent {
         Ok(())
     }
 }
+
+/// Whether this host can run no task with a user namespace. The answer holds until the daemon ends, so a full disk must not count.
+fn cannot_map_users(runtime: &Runtime, data_dir: &Path) -> bool {
+    let Err(why) = runtime.check_own_users() else {
+        return false;
+    };
+    tracing::info!("user namespaces do not work on this host: {why}");
+    let file = data_dir.join("write-trial");
+    let takes_writes = std::fs::write(&file, vec![1_u8; TRIAL_BYTES]).is_ok();
+    let _ = std::fs::remove_file(&file);
+    takes_writes
+}
+
+/// More room than the trial of a user namespace needs.
+const TRIAL_BYTES: usize = 256 << 10;
 
 /// Operating system and architecture of this host, as Docker names them.
 fn platform() -> spec::Platform {

@@ -106,6 +106,7 @@ fn check_needs_no_task(task: &model::spec::TaskSpec) -> Result<(), ContainerErro
     let rows = [
         (!task.companions.is_empty(), "companions"),
         (task.share_processes, "share_processes"),
+        (task.own_users, "a user namespace"),
         (spec.mounts.iter().any(is_scratch), "scratch folders"),
         (!spec.secrets.is_empty(), "secrets"),
         (spec.options.expand_variables, "expand_variables"),

@@ -27,6 +27,7 @@ pub(super) fn endpoint(task: &Task, set: &AssignmentSet) -> EndpointConfig {
     };
     EndpointConfig {
         frees_dns_port: false,
+        own_users: task.spec.own_users,
         mac: None,
         id: task.id.to_string(),
         addresses: task.addresses.iter().map(address).collect(),
@@ -58,6 +59,7 @@ pub(super) fn host_endpoint(container: &HostContainer, upstream: Vec<SocketAddr>
     };
     EndpointConfig {
         frees_dns_port: false,
+        own_users: false,
         mac: container.mac,
         id: container.id.to_string(),
         addresses: container.addresses.iter().map(address).collect(),

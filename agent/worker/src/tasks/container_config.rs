@@ -365,6 +365,7 @@ pub(crate) fn container(
             Vec::new()
         },
         privileged: options.privileged,
+        own_users: of.spec.own_users,
         device_rules: options.device_rules.clone(),
         pid: namespace(&options.pid),
         ipc: namespace(&options.ipc),

@@ -234,6 +234,7 @@ impl Worker {
             },
             shm_bytes: first.options.shm_size.0,
             sysctls: first.sysctls.clone(),
+            own_users: self.task.spec.own_users,
             ..ContainerConfig::of_holder()
         };
         blocking(move || context.runtime.create(config).map_err(chain)).await??;
