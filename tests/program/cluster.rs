@@ -86,6 +86,8 @@ mod options;
 mod order;
 #[path = "cluster/own_addresses.rs"]
 mod own_addresses;
+#[path = "cluster/own_users.rs"]
+mod own_users;
 #[path = "cluster/pairs.rs"]
 mod pairs;
 #[path = "cluster/placement.rs"]
@@ -833,6 +835,11 @@ const ALL: &[(&str, Start, Scenario)] = &[
         Start::Cluster(1, 1),
         recovery::restarted_with_both_kinds_of_containers,
     ),
+    (
+        "a policy gives user namespaces that outlive the daemon",
+        Start::Cluster(1, 0),
+        own_users::a_policy_covers_every_process,
+    ),
 ];
 
 /// Scenarios that need PostgreSQL and SQLite on this machine.
@@ -844,6 +851,11 @@ const ON_DATABASES: &[(&str, Start, Scenario)] = &[
     ),
     (pairs::SCENARIO, Start::Hosts(3), pairs::lose_nothing),
     (chart::SCENARIO, Start::Cluster(1, 2), chart::keeps_its_rows),
+    (
+        own_users::SCENARIO,
+        Start::Cluster(1, 1),
+        own_users::real_servers_keep_their_owners,
+    ),
     (
         deploy_steps::SCENARIO,
         Start::Cluster(3, 0),
@@ -955,7 +967,8 @@ fn main() -> ExitCode {
         let lacks_database =
             ON_DATABASES.iter().any(|(needy, ..)| needy == name) && !volume_databases::are_installed();
         let lacks_something = lacks_program || lacks_provider || lacks_postfix || lacks_s3 || lacks_database;
-        let lacks_something = lacks_something || releases::lacks_program(name);
+        let lacks_nginx = *name == own_users::SCENARIO && !own_users::has_nginx();
+        let lacks_something = lacks_something || lacks_nginx || releases::lacks_program(name);
         trial.with_ignored_flag(!can_run || lacks_something || BEFORE_A_RELEASE.contains(name))
     });
     libtest_mimic::run(&args, trials.collect()).exit_code()

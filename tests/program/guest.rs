@@ -178,6 +178,11 @@ fn trials(machines: Option<Arc<Machines>>) -> Vec<Trial> {
             2,
             encrypted,
         ),
+        (
+            "a database and nginx keep their owners in user namespaces of an old and a new kernel",
+            2,
+            own_users,
+        ),
     ];
     let trial = |(name, guests, test): &(&'static str, usize, Test)| {
         let (guests, test, machines) = (*guests, *test, machines.clone());
@@ -501,6 +506,43 @@ fn one_cluster(a: &mut Guest, b: &mut Guest) -> Result<(), Failed> {
         |t| t == "1\n",
     )?;
     Ok(())
+}
+
+/// The scenario of `own-users/run`. Each kernel runs, sends, receives and restores both servers.
+fn own_users(machines: &Machines) -> Result<(), Failed> {
+    let scripts = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/program/own-users");
+    let (image, script) = (machines.folder().join("real.tar"), scripts.join("run"));
+    let made = std::process::Command::new(scripts.join("image"))
+        .arg(&image)
+        .status()?;
+    equal(made.code(), Some(0))?;
+    machines.add_files(&[("real.tar", image.as_path()), ("scenario", script.as_path())])?;
+    let mut a = machines.guest("a", 1, Age::Oldest)?;
+    let mut b = machines.guest("b", 2, Age::Newest)?;
+    let outcome = join(&mut a, &mut b).and_then(|()| {
+        for guest in [&mut a, &mut b] {
+            run_long(guest, "rswarm image import /real.tar real:1 && rm /real.tar")?;
+        }
+        run_long(
+            &mut a,
+            "mkdir /real && cd /real && /scenario rswarm /run/rswarm/rswarm.sock a b",
+        )
+    });
+    told(outcome, &mut [&mut a, &mut b])
+}
+
+/// Runs a line that must succeed, and may take longer than one command of a guest.
+fn run_long(guest: &mut Guest, line: &str) -> Result<(), Failed> {
+    guest.ok(&format!(
+        "rm -f /run/code; setsid sh -c '{line}; echo $? >/run/code' >/run/said 2>&1 &"
+    ))?;
+    let code = guest.until(line, PATIENCE * 20, "sleep 2; cat /run/code", |code| {
+        !code.is_empty()
+    });
+    if code.is_ok_and(|code| code == "0\n") {
+        return Ok(());
+    }
+    Err(format!("`{line}` failed:\n{}", guest.ok("tail -n 40 /run/said")?).into())
 }
 
 /// Text that is sent, and looked for on the wire.

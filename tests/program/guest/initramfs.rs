@@ -134,6 +134,15 @@ pub(crate) fn make(kernel: &Kernel, binary: &Path, busybox: &Path, tools: &Path)
     root.end()
 }
 
+/// An archive with further files. A kernel unpacks one archive after another.
+pub(crate) fn of_files(files: &[(&str, &Path)]) -> Result<Vec<u8>, Failed> {
+    let mut archive = Archive::new();
+    for (name, source) in files {
+        archive.file(name, 0o755, &fs::read(source)?)?;
+    }
+    archive.end()
+}
+
 /// Adds modules that are not there yet, and a file that names all of them in the order in which they load.
 fn modules(
     root: &mut Archive,

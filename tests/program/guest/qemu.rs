@@ -27,7 +27,7 @@ const MEMORY_MIB: u64 = 192;
 /// The memory for the first files, as a multiple of their size: the kernel holds the archive, and unpacks it into at most half of the rest.
 const FIRST_FILES_TIMES: u64 = 3;
 /// Room on a guest's disk; the file is sparse.
-const DISK: u64 = 512 << 20;
+const DISK: u64 = 1 << 30;
 /// Most a command may print.
 const OUTPUT_MAX: usize = 4 << 20;
 /// Begins the last line of an answer.
@@ -80,6 +80,20 @@ impl Machines {
             kernels: self.kernels.clone(),
             wire: Wire::default(),
         })
+    }
+
+    /// Gives later guests these files in their root folder. Their memory grows with them.
+    pub(crate) fn add_files(&self, files: &[(&str, &Path)]) -> Result<(), Failed> {
+        let more = initramfs::of_files(files)?;
+        for name in [Age::Oldest, Age::Newest].map(initramfs) {
+            let path = self.dir.path().join(name);
+            let mut all = fs::read(&path)?;
+            all.extend_from_slice(&more);
+            // Other tests have links to the same file.
+            fs::remove_file(&path)?;
+            fs::write(&path, all)?;
+        }
+        Ok(())
     }
 
     /// Where all of it is.

@@ -42,6 +42,15 @@ pub(crate) const STEPS: &[Action] = &[
         ..TENANT
     },
     Action {
+        name: "tenant-userns",
+        harm: Harm::Rollout,
+        is_solitary: true,
+        needs: "policy require",
+        commands: &["policy require"],
+        run: require_own_users,
+        ..TENANT
+    },
+    Action {
         name: "tenant-roles",
         harm: Harm::Rollout,
         is_solitary: true,
@@ -137,6 +146,28 @@ fn change_roles(turn: &Turn) -> Outcome {
             Some(_) | None => Ok(()),
         }
     })
+}
+
+/// The token's next deploy gets a user namespace. The service keeps it through the faults of later rounds, until another deploy.
+fn require_own_users(turn: &Turn) -> Outcome {
+    turn.insist("rswarm policy require shop --userns auto")?;
+    turn.deploy_again(Workload::Tenant)?;
+    turn.wait_until(|| {
+        let mut servers = turn.world.cluster.servers();
+        servers.retain(|server| server.service == "shop_web");
+        let maps = Vec::from_iter(servers.iter().map(|server| {
+            std::fs::read_to_string(format!("/proc/{}/uid_map", server.pid)).unwrap_or_default()
+        }));
+        if !maps.is_empty()
+            && maps
+                .iter()
+                .all(|map| map.split_whitespace().nth(1).is_some_and(|root| root != "0"))
+        {
+            return Ok(());
+        }
+        Err(Check::StrangersStayOutside.broken("root-of-the-host", "shop_web", format!("{maps:?}")))
+    })?;
+    turn.insist("rswarm policy require shop --userns host").map(drop)
 }
 
 /// A wide quota stays, and must refuse no later step. A tight one refuses a second task, but no new version.
