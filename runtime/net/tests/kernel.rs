@@ -121,7 +121,8 @@ impl Bed {
     async fn attach_with(&self, id: &str, address: IpAddr, upstream: Vec<SocketAddr>) -> PathBuf {
         let endpoint = EndpointConfig {
             frees_dns_port: false,
-            own_users: false,
+            // So each test has containers of both kinds.
+            own_users: id == "a",
             mac: None,
             id: id.into(),
             addresses: vec![EndpointAddress {
