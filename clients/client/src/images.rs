@@ -8,7 +8,7 @@ use std::time::Duration;
 use model::Level;
 use model::constraint::canonical;
 use model::spec::{ImageId, ImageRef, STACK_LABEL, SecretSpec, ServiceSpec};
-use proto::control::{CreateRequest, Spec, spec};
+use proto::control::{CreateRequest, Spec, StoreRegistryLoginRequest, spec};
 use proto::host::{CheckLoginRequest, RegistryAuth, RegistryFailure, ResolveImageReply, ResolveImageRequest};
 use proto::types::Kind;
 use serde_json::Value;
@@ -21,6 +21,8 @@ pub use renewal::{ImageRenewal, name_to_renew, renew};
 pub const HUB: &str = "docker.io";
 /// Time limit for the check of a login. A deploy must work while the registry is silent.
 const LOGIN_CHECK_LIMIT: Duration = Duration::from_secs(5);
+/// Time limit for the check of a login that a user has typed, and waits for.
+const NEW_LOGIN_LIMIT: Duration = Duration::from_secs(20);
 
 /// Returns the registry in a name or an address, as `host[:port]`. All names of Docker Hub become `docker.io`.
 pub fn registry(text: &str) -> String {
@@ -285,6 +287,43 @@ pub async fn share_login<E: CallError>(
     }
     client.remove(Kind::Secret, secret.name.clone(), false).await?;
     client.create(wanted()).await.map(drop)
+}
+
+/// Stores the login of a stack in place of its earlier one, and returns the manager's warnings.
+///
+/// # Errors
+/// The registry does not confirm the login, or the manager refuses. The stored login stays then.
+pub async fn store_login<E: CallError>(
+    client: &Client<E>,
+    login: StoreRegistryLoginRequest,
+) -> Result<Vec<String>, E> {
+    let request = CheckLoginRequest {
+        registry: login.registry.clone(),
+        auth: Some(RegistryAuth {
+            username: login.username.clone(),
+            password: login.password.clone(),
+            ..RegistryAuth::default()
+        }),
+    };
+    let mut host = client.host();
+    let why = match tokio::time::timeout(NEW_LOGIN_LIMIT, host.check_login(request)).await {
+        Ok(Ok(_)) => {
+            return Ok(client
+                .control()
+                .store_registry_login(login)
+                .await?
+                .into_inner()
+                .warnings);
+        }
+        Ok(Err(status)) if crate::calls::is_unreachable(&status) => return Err(status.into()),
+        Ok(Err(status)) => status.message().to_owned(),
+        Err(_) => "the registry does not answer: try again".to_owned(),
+    };
+    Err(Status::failed_precondition(format!(
+        "the login for {:.200} was not stored: {why}",
+        login.registry
+    ))
+    .into())
 }
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! Carries out the actions of pages. A GET request of an action's path only asks for a confirmation.
 
 mod removal;
+mod switch;
 mod volumes;
 
 use axum::Router;
@@ -40,7 +41,10 @@ pub(crate) fn routes() -> Router {
 
 fn page(visit: &Visit, order: &ActionOrder, content: Markup) -> Response {
     let (section, above) = match order.words.action {
-        PageAction::RollBackStack | PageAction::RemoveStack => (Section::Stacks, &*order.name),
+        PageAction::RollBackStack
+        | PageAction::RemoveStack
+        | PageAction::StopStack
+        | PageAction::StartStack => (Section::Stacks, &*order.name),
         PageAction::Volume(_) => (Section::Volumes, &*order.name),
         PageAction::Drain | PageAction::Activate => (Section::Nodes, &*order.name),
         PageAction::Revoke => (Section::Access, "Access"),
@@ -82,6 +86,8 @@ async fn confirm(visit: Visit, mut order: ActionOrder, fields: FormFields) -> Re
             PageAction::Revoke => token_facts(&visit.daemon, &mut order).await,
             PageAction::RemoveService => removal::service_form(&visit.daemon, &mut order).await,
             PageAction::RemoveStack => removal::stack_form(&visit.daemon, &order).await,
+            PageAction::StopStack => switch::stop_form(&visit.daemon, &order).await,
+            PageAction::StartStack => switch::start_form(&visit.daemon, &order).await,
             PageAction::Volume(action) => volumes::form(&visit.daemon, action, &mut order, &fields).await,
             _ => Ok(html! {}),
         }
@@ -226,6 +232,8 @@ async fn carry_out(
         }
         PageAction::RemoveService => return removal::service(daemon, order, fields).await,
         PageAction::RemoveStack => return removal::stack(daemon, reference, fields).await,
+        PageAction::StopStack => return switch::stop(daemon, &reference, fields).await,
+        PageAction::StartStack => return switch::start(daemon, order, fields).await,
         PageAction::Volume(action) => return volumes::begin(daemon, action, order, fields).await,
         PageAction::RollBackStack => {
             let request = stack_rollback(order, fields.number("index")?);

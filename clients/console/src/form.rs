@@ -5,7 +5,7 @@ use axum::http::{Method, StatusCode};
 
 use crate::error::PageError;
 
-/// Maximum size of a form, in bytes. The largest one has a token and the path of a page.
+/// Maximum size of a form, in bytes. The largest one names some hundred services of a stack.
 const FORM_MAX: usize = 16 << 10;
 
 /// The fields in the body of a POST request, or in the query of another request.
@@ -15,6 +15,23 @@ impl FormFields {
     /// Reads fields that are encoded as in a query.
     pub(crate) fn parse(text: &[u8]) -> Self {
         Self(form_urlencoded::parse(text).into_owned().collect())
+    }
+
+    /// Reads a body of at most `limit` bytes.
+    pub(crate) async fn of_body(request: Request, limit: usize) -> Result<Self, PageError> {
+        let body = axum::body::to_bytes(request.into_body(), limit).await;
+        let too_large = |_| {
+            PageError::new(
+                StatusCode::PAYLOAD_TOO_LARGE,
+                "The form is too large, so nothing was changed.",
+            )
+        };
+        Ok(Self::parse(&body.map_err(too_large)?))
+    }
+
+    /// Whether one of the fields with this name has this value.
+    pub(crate) fn has(&self, name: &str, value: &str) -> bool {
+        self.0.iter().any(|(key, own)| key == name && own == value)
     }
 
     /// Returns the value of a field, without spaces around it; empty if the field is missing.
@@ -57,14 +74,7 @@ impl<S: Sync> FromRequest<S> for FormFields {
         if request.method() != Method::POST {
             return Ok(Self::parse(request.uri().query().unwrap_or_default().as_bytes()));
         }
-        let body = axum::body::to_bytes(request.into_body(), FORM_MAX).await;
-        let too_large = |_| {
-            PageError::new(
-                StatusCode::PAYLOAD_TOO_LARGE,
-                "The form is too large, so nothing was changed.",
-            )
-        };
-        Ok(Self::parse(&body.map_err(too_large)?))
+        Self::of_body(request, FORM_MAX).await
     }
 }
 

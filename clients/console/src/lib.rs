@@ -24,6 +24,7 @@ mod access;
 mod actions;
 mod audit;
 mod pages;
+mod setup;
 
 // Logs, terminals and deploys.
 mod deploy_page;

@@ -15,6 +15,7 @@ pub(crate) mod overview;
 pub(crate) mod paging;
 pub(crate) mod parts;
 pub(crate) mod problems;
+pub(crate) mod quota;
 pub(crate) mod resources;
 pub(crate) mod revisions;
 pub(crate) mod rollout;

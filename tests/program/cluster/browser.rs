@@ -1,4 +1,6 @@
 //! The console in a real browser. Any error of a script, and any violation of the content security policy, fails the scenario.
+//!
+//! With `CONSOLE_PICTURES=FOLDER`, the scenario saves pictures of the forms and their results.
 
 use std::fs;
 use std::io::{Read, Write};
@@ -9,6 +11,8 @@ use libtest_mimic::Failed;
 use serde_json::json;
 
 use crate::bed::{Bed, Outcome, PATIENCE, contains, equal, fail, is, text_of, until};
+use crate::git_http::HttpRepository;
+use crate::registry::Registry;
 use crate::webdriver::{Browser, CONTROL, ENTER, ESCAPE, Server};
 
 /// If a page took this text for markup, it would have the element `#injected`.
@@ -32,6 +36,20 @@ services:
     deploy: {restart_policy: {condition: none}}
 volumes:
   data: {labels: {'MARKUP': 'MARKUP'}}
+"#;
+
+/// A project whose secret has the content of its own file.
+const DESK: &str = r#"
+services:
+  web:
+    image: web:v1
+    stop_grace_period: 0s
+    secrets: [key]
+    configs: [{source: motd, target: /motd}]
+    deploy: {update_config: {monitor: 1ms}}
+  spare: {image: 'web:v1', stop_grace_period: 0s}
+secrets: {key: {file: compose.yaml}}
+configs: {motd: {content: "\n</textarea> one\n"}}
 "#;
 
 /// The browser, and what it looks at.
@@ -67,7 +85,7 @@ fn tour(bed: &Bed) -> Outcome {
     tour.browser.open(&link)?;
     tour.browser.shows("nav", "Services")?;
     type Part = fn(&Tour) -> Outcome;
-    let parts: [(&str, Part); 10] = [
+    let parts: [(&str, Part); 14] = [
         ("pages", every_page_shows_markup_as_text),
         ("terminal", a_terminal_runs_programs),
         ("logs", logs_follow_and_can_be_searched),
@@ -75,9 +93,13 @@ fn tour(bed: &Bed) -> Outcome {
         ("deploy", a_deploy_applies_the_plan_that_was_shown),
         ("empty start", a_renamed_volume_needs_the_check_box),
         ("notifications", a_receiver_is_added_and_silenced),
+        ("secrets and configs", new_content_reaches_the_task),
+        ("stop, start and quota", a_stack_stops_and_starts),
+        ("repositories", a_stack_follows_branches),
         ("another origin", another_origin_changes_nothing),
         ("revocation", a_revocation_ends_a_terminal),
         ("the check for errors", the_browser_reports_a_violation),
+        ("registry login", only_a_confirmed_login_is_stored),
     ];
     for (name, part) in parts {
         let began = Instant::now();
@@ -347,6 +369,124 @@ fn a_receiver_is_added_and_silenced(tour: &Tour) -> Outcome {
     browser.shows("main", "Nothing is silenced")?;
     bed.refused(1, "notify unsilence shy", "no silence")?;
     bed.ok(1, "notify rm pager").map(drop)
+}
+
+fn new_content_reaches_the_task(tour: &Tour) -> Outcome {
+    let (bed, file) = (tour.bed, tour.bed.hosts.dir().join("compose.yaml"));
+    fs::write(&file, DESK)?;
+    bed.ok(1, &format!("stack deploy -d -c {} desk", file.display()))?;
+    let reads = |path: &str, wanted: &str| {
+        until("the task has the new content", PATIENCE, || {
+            let found = bed.ok(1, &format!("exec desk_web.1 sh -c 'echo [; cat {path}; echo ]'"));
+            Ok(is(
+                found.as_deref().map(str::trim).map_err(text_of),
+                Ok(format!("[\n{wanted}]").as_str()),
+            ))
+        })
+        .map(drop)
+    };
+    for (kind, name, path, wanted) in [
+        ("secret", "desk_key", "/run/secrets/key", " top\nsecret "),
+        ("config", "desk_motd", "/motd", "\n</textarea> one\n top\nsecret "),
+    ] {
+        let browser = tour.open(&format!("/{kind}s/{name}"))?;
+        browser.click("a[href$=replace]")?;
+        browser.shows(".confirm", "replaces the tasks of desk_web")?;
+        browser.press("[name=content]", &format!(" top{ENTER}secret "))?;
+        browser.picture(&format!("replace-{kind}"))?;
+        browser.click(".confirm button.danger")?;
+        browser.shows("#receipt", "in the files of stack desk too")?;
+        browser.picture(&format!("replaced-{kind}"))?;
+        reads(path, wanted)?;
+    }
+    let browser = tour.open("/secrets/desk_key/replace")?;
+    fs::write(&file, "by command")?;
+    bed.ok(1, &format!("secret replace -q desk_key {}", file.display()))?;
+    browser.press("[name=content]", "too-late")?;
+    browser.click(".confirm button.danger")?;
+    browser.shows("[role=alert]", "Nothing was changed")?;
+    browser.wait("!$('html').outerHTML.includes('too-late')")?;
+    reads("/run/secrets/key", "by command")
+}
+
+fn a_stack_stops_and_starts(tour: &Tour) -> Outcome {
+    tour.bed.ok(1, "policy quota desk --tasks 9")?;
+    let browser = tour.open("/stacks/desk")?;
+    browser.wait("$('#q-tasks progress').max == 9 && $('#q-tasks progress').value >= 2")?;
+    browser.click("a[href$=stop]")?;
+    browser.fill("[name=confirm]", "desk")?;
+    browser.picture("stop")?;
+    browser.click(".confirm button.danger")?;
+    browser.shows(".heading .badge", "Stopped")?;
+    tour.bed.runs(1, "desk_web", 0)?;
+    browser.click("a[href$=start]")?;
+    browser.click("[value=desk_spare]")?;
+    browser.picture("start")?;
+    browser.click(".confirm button.primary")?;
+    browser.shows("#receipt", "rswarm compose -p desk start web")?;
+    tour.bed.runs(1, "desk_web", 1)?;
+    browser.shows(".heading .badge", "Partly stopped")?;
+    browser.shows("#s-desk_spare", "Stopped")?;
+    browser.picture("stack")
+}
+
+fn a_stack_follows_branches(tour: &Tour) -> Outcome {
+    let (git, browser) = (HttpRepository::start(&tour.bed.hosts)?, &tour.browser);
+    let idle = "services: {web: {image: 'web:v1', secrets: [key], deploy: {replicas: 0}}}\nsecrets: {key: {file: key}}";
+    git.push(&[("compose.yaml", idle), ("key", "word")])?;
+    for (stack, field, value, shown) in [
+        ("desk", "reference", "main", "Type the name desk"),
+        ("live", "reference", "main", "live_web"),
+        ("live", "reference", "main", "follows a repository already"),
+        ("pre", "branches", "m*", "pre-ain"),
+    ] {
+        tour.open("/stacks")?.click("a[href='/follow']")?;
+        browser.fill("[name=stack]", stack)?;
+        browser.fill("[name=url]", &git.url("shop"))?;
+        browser.fill(&format!("[name={field}]"), value)?;
+        browser.click(".confirm button.primary")?;
+        browser.shows("main", shown)?;
+        browser.picture(&format!("follow-{stack}"))?;
+    }
+    tour.open("/stacks")?
+        .shows("#k-pre-ain [data-th=Parent]", "pre")?;
+    browser.shows("#k-pre-ain [data-th=Ends]", "with the branch main")?;
+    browser.picture("stacks")?;
+    tour.open("/secrets/live_key/replace")?
+        .shows("[role=alert]", "the next commit would undo that")
+}
+
+/// It restarts the daemons, so it comes last.
+fn only_a_confirmed_login_is_stored(tour: &Tour) -> Outcome {
+    let bed = tour.bed;
+    let registry = Registry::start(bed)?.ok_or("docker-registry is missing: `bash tests/run` installs it")?;
+    registry.trusted(bed)?;
+    bed.settled(1, 1)?;
+    registry.until_it_answers(bed)?;
+    for (password, shown, is_stored) in [
+        ("mistyped", "was not stored", false),
+        ("secret", "has the new login", true),
+    ] {
+        let browser = tour.open("/stacks/desk")?;
+        browser.click("a[href^='/registry-login']")?;
+        browser.fill("[name=registry]", &registry.address)?;
+        browser.fill("[name=username]", "user")?;
+        browser.fill("[name=password]", &format!("{password}{ENTER}"))?;
+        browser.shows("main", shown)?;
+        browser.wait("!$('html').outerHTML.includes('mistyped')")?;
+        browser.picture(&format!("login-{password}"))?;
+        equal(
+            shown,
+            bed.ok(1, "secret ls")?.contains("desk_registry-login."),
+            is_stored,
+        )?;
+    }
+    registry.ok(
+        bed,
+        &format!("login --stack blog -u user -p secret {}", registry.address),
+        &[],
+    )?;
+    contains(&bed.ok(1, "secret ls")?, "blog_registry-login.")
 }
 
 /// Another port of the same name is the same site, so the browser sends the cookie with its requests.

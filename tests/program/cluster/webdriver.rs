@@ -5,6 +5,7 @@ use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
+use base64::prelude::{BASE64_STANDARD, Engine};
 use http_body_util::BodyExt;
 use hyper_util::rt::TokioIo;
 use libtest_mimic::Failed;
@@ -179,6 +180,21 @@ impl Browser {
     pub(crate) fn fill(&self, selector: &str, text: &str) -> Outcome {
         self.on_element(selector, "clear", json!({}))?;
         self.press(selector, text)
+    }
+
+    /// Saves a picture of the whole page, if `CONSOLE_PICTURES` names a folder.
+    pub(crate) fn picture(&self, name: &str) -> Outcome {
+        let Some(folder) = std::env::var_os("CONSOLE_PICTURES") else {
+            return Ok(());
+        };
+        let command = json!({"cmd": "Page.captureScreenshot", "params": {"captureBeyondViewport": true}});
+        let answer = self.post("/goog/cdp/execute", command)?;
+        let png = BASE64_STANDARD.decode(answer["data"].as_str().ok_or("no picture")?)?;
+        std::fs::create_dir_all(&folder)?;
+        Ok(std::fs::write(
+            Path::new(&folder).join(format!("{name}.png")),
+            png,
+        )?)
     }
 
     /// Returns the errors of scripts and the violations of the content security policy since the last call. An answer with an error's

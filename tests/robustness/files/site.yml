@@ -4,6 +4,7 @@ services:
     command: [serve, site_web]
     environment: [VERSION]
     secrets: [key]
+    configs: [{source: key, target: /site.yml}]
     # With two published ports, the route takes the port that the image exposes.
     ports: ["8001:8080", "8009:8081"]
     routes: [{host: web.test, tls: "off"}]
@@ -23,3 +24,5 @@ services:
     deploy: {update_config: {monitor: 1s}}
 secrets:
   key: {file: key}
+configs:
+  key: {file: site.yml}

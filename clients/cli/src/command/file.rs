@@ -6,14 +6,17 @@ use client::docker;
 use client::time;
 use model::object::Object;
 use model::spec::{CONFIG_MAX, ConfigSpec, Labels, SECRET_MAX, SecretDriver, SecretSpec};
-use proto::control::{CreateRequest, Spec, spec};
+use proto::control::{CreateRequest, ReplaceFileRequest, Spec, spec};
 use proto::types::Kind;
 use serde_json::json;
 
 use crate::client::{Client, Fail};
 use crate::command::network::pairs;
 use crate::command::remove::remove_each;
+use crate::command::service::wait_for_all;
+use crate::command::service_flags::Wait;
 use crate::pretty;
+use crate::progress::{OnCrashes, Target, last_rollout};
 use crate::render::{self, InspectArgs, Inspected, ListArgs};
 
 // The arguments that give a secret its content.
@@ -92,6 +95,15 @@ macro_rules! commands {
                 #[arg(long, value_name = "FORMAT")]
                 format: Option<String>,
             },
+            #[command(about = concat!("Replace the content of a ", $noun, ", and update the services that use it"))]
+            Replace {
+                #[arg(value_name = $value, help = concat!("Name of the ", $noun))]
+                name: String,
+                /// File with the new content, or `-` for standard input
+                file: String,
+                #[command(flatten)]
+                wait: Wait,
+            },
             #[command(alias = "remove", about = concat!("Remove one or more ", $noun, "s"))]
             Rm {
                 #[arg(required = true, value_name = $value, help = concat!("The ", $noun, "s to remove, by name or ID"))]
@@ -114,6 +126,7 @@ macro_rules! commands {
                     Self::Ls(args) => ls(&client.accepting_old(crate::render::warn), $kind, &args).await?,
                     Self::Inspect { names, how } => show(&client.accepting_old(crate::render::warn), $kind, &names, &how).await?,
                     Self::History { name, format } => super::file_versions::history(client, $kind, &name, format).await?,
+                    Self::Replace { name, file, wait } => return replace(client, $kind, name, &file, &wait).await,
                     Self::Rm { names } => remove_each(client, $kind, &names, false).await?,
                 }
                 Ok(0)
@@ -139,6 +152,52 @@ commands!(
     "Display detailed information on one or more configs"
 );
 
+fn read(kind: Kind, file: &str) -> Result<Vec<u8>, Fail> {
+    // Read at most one byte more than the limit. The manager then refuses the object as too large.
+    let most = if kind == Kind::Secret {
+        SECRET_MAX
+    } else {
+        CONFIG_MAX
+    } as u64
+        + 1;
+    let mut data = Vec::new();
+    if file == "-" {
+        std::io::stdin().lock().take(most).read_to_end(&mut data)?;
+    } else {
+        std::fs::File::open(file)
+            .and_then(|open| open.take(most).read_to_end(&mut data))
+            .map_err(|e| Fail::new(format!("read {file}: {e}")))?;
+    }
+    Ok(data)
+}
+
+async fn replace(client: &Client, kind: Kind, name: String, file: &str, wait: &Wait) -> Result<u8, Fail> {
+    let request = ReplaceFileRequest {
+        kind: kind.into(),
+        reference: name.clone(),
+        version: 0,
+        data: Some(read(kind, file)?),
+    };
+    let mut services = client.services(&[]).await?;
+    let reply = client.control().replace_file(request).await?.into_inner();
+    reply.warnings.iter().for_each(|warning| render::warn(warning));
+    render::line(name);
+    services.retain(|(service, ..)| !service.is_stopped && reply.services.contains(&service.spec.name));
+    if services.is_empty() {
+        return Ok(0);
+    }
+    let ids = Vec::from_iter(services.iter().map(|(service, ..)| service.id.to_string()));
+    let targets = Vec::from_iter(services.iter().zip(&ids).map(|((service, ..), id)| Target {
+        service: id,
+        label: &service.spec.name,
+        known: last_rollout(service),
+        by_hand: false,
+    }));
+    Ok(wait_for_all(client, &targets, wait, OnCrashes::GiveUp)
+        .await?
+        .code)
+}
+
 async fn create(
     client: &Client,
     kind: Kind,
@@ -147,19 +206,12 @@ async fn create(
     content: impl Into<SecretContent>,
 ) -> Result<(), Fail> {
     let content = content.into();
-    let secret = kind == Kind::Secret;
-    // Read at most one byte more than the limit. The manager then refuses the object as too large.
-    let most = if secret { SECRET_MAX } else { CONFIG_MAX } as u64 + 1;
-    let mut data = Vec::new();
-    if content.file.as_deref() == Some("-") {
-        std::io::stdin().lock().take(most).read_to_end(&mut data)?;
-    } else if let Some(file) = &content.file {
-        let open = std::fs::File::open(file).map_err(|e| Fail::new(format!("read {file}: {e}")))?;
-        open.take(most)
-            .read_to_end(&mut data)
-            .map_err(|e| Fail::new(format!("read {file}: {e}")))?;
-    }
-    let spec = if secret {
+    let data = content
+        .file
+        .map(|file| read(kind, &file))
+        .transpose()?
+        .unwrap_or_default();
+    let spec = if kind == Kind::Secret {
         let spec = SecretSpec {
             name,
             labels,

@@ -6,6 +6,7 @@ use std::io::{BufRead, IsTerminal, Read, Write};
 use client::images::{self, registry};
 use indicatif::{MultiProgress, ProgressBar, ProgressDrawTarget, ProgressStyle};
 use model::spec::{ImageRef, ServiceSpec};
+use proto::control::StoreRegistryLoginRequest;
 use proto::host::layer_progress::State;
 use proto::host::{
     CheckLoginRequest, ImageEvent, LayerProgress, PullImageRequest, PushImageRequest, RegistryAuth,
@@ -67,6 +68,9 @@ pub(crate) struct LoginArgs {
     /// Read the password from standard input
     #[arg(long, requires = "username")]
     password_stdin: bool,
+    /// Store the login in the cluster for this stack, and not on this machine
+    #[arg(long, value_name = "NAME")]
+    stack: Option<String>,
     /// Registry, as HOST[:PORT] [default: Docker Hub]
     #[arg(default_value = "", hide_default_value = true)]
     server: String,
@@ -396,6 +400,19 @@ pub(crate) async fn login(client: &Client, args: LoginArgs) -> Result<u8, Fail> 
     };
     if password.is_empty() {
         return Err(Fail::new("the password is empty"));
+    }
+    if let Some(stack) = args.stack {
+        let login = StoreRegistryLoginRequest {
+            stack,
+            registry,
+            username,
+            password,
+        };
+        for warning in images::store_login(client, login).await? {
+            render::warn(&warning);
+        }
+        render::line("Login Succeeded");
+        return Ok(0);
     }
     let request = CheckLoginRequest {
         registry: registry.clone(),

@@ -22,12 +22,16 @@ pub(super) async fn stacks(visit: Visit, query: PageQuery) -> Response {
     let page = LivePage::new(Section::Stacks, "Stacks", &[Kind::Service, Kind::Task]);
     page.show_with(visit, query, |visit, query| async move {
         let services = reads::services(&visit.daemon, &[], 0, 0).await?;
-        let list = query.select(stack::grouped(services.rows), |(name, _)| name.clone());
+        let (transients, mut named) = reads::transient_and_followed(&visit.daemon).await;
+        named.extend(transients.iter().map(|own| own.name.clone()));
+        let list = query.select(stack::grouped(services.rows, named), |(name, _)| name.clone());
         let (rows, none) = (
-            stack::list(&list.rows, now()),
+            stack::list(&list.rows, &transients, now()),
             lists::nothing_runs("No stacks yet"),
         );
-        Ok(lists::page("Stacks", &query, &list, rows, none))
+        let mut parts = lists::page("Stacks", &query, &list, rows, none);
+        parts.insert(1, ("setup", stack::setup(None, true, &visit.rights)));
+        Ok(parts)
     })
     .await
 }

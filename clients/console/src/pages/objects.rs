@@ -26,15 +26,20 @@ pub(super) async fn stack(visit: Visit, Path(name): Path<String>, query: PageQue
         let (daemon, filter) = (&visit.daemon, [format!("stack={name}")]);
         let (mut control, request) = (daemon.control(), StackHistoryRequest { namespace: name.clone(), to: None });
         let services = reads::services(daemon, &filter, query.offset(), PAGE_ROWS).await?;
-        let (volumes, routes, followed, history, usage) = tokio::join!(
+        let (volumes, routes, followed, history, quota, usage) = tokio::join!(
             belongings::volumes(daemon, &services.rows, Some(name.as_str())),
             belongings::routes(daemon, &services.rows, &name),
             reads::followed(daemon, &name),
             optional(daemon, control.stack_history(request)),
+            reads::quota(daemon, &name),
             reads::usage(daemon, Kind::Stack, &name, query.is_day),
         );
         let history = history.map(tonic::Response::into_inner).unwrap_or_default();
-        if services.total == 0 && history.revisions.is_empty() && followed.is_none() {
+        // A parent has no services.
+        let mut children = if services.total == 0 { reads::transient_and_followed(daemon).await.0 } else { Vec::new() };
+        let is_claimed = children.iter().any(|own| own.name == name);
+        children.retain(|own| own.parent.as_ref() == Some(&name));
+        if services.total == 0 && history.revisions.is_empty() && followed.is_none() && children.is_empty() && !is_claimed {
             return Err(PageError::not_found(format!("There is no stack {name}.")));
         }
         let list = html! { @if services.total > 0 { (card("Services", lists::services(&services.rows))) (pager(&query, services.total)) } };
@@ -43,6 +48,9 @@ pub(super) async fn stack(visit: Visit, Path(name): Path<String>, query: PageQue
             ("problems", reads::problems_of(daemon, "stack", Some(&name)).await),
             ("origin", stack::origin(&history, followed.as_ref(), now())),
             ("services", list),
+            ("children", stack::children(&children, now())),
+            ("setup", stack::setup(Some(name.as_str()), followed.is_none(), &visit.rights)),
+            ("quota", quota),
             ("routes", routes),
             ("volumes", volumes),
             ("charts", chart::charts(usage.as_ref(), query.is_day)),

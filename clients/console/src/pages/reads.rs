@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use axum::http::StatusCode;
 use client::calls::read_filters;
-use model::object::{Node, Object, Task};
+use model::object::{Node, Object, Task, Transient};
 use proto::control::{ListRequest, UsageHistoryReply, UsageHistoryRequest};
 use proto::types::{self, ClusterProblem, Kind, ManagerStatus};
 
@@ -89,6 +89,29 @@ pub(crate) async fn followed(daemon: &Daemon, stack: &str) -> Option<(model::obj
         .pop()?;
     let follow = listed.follow.filter(|follow| follow.name == stack)?;
     Some((follow.try_into().ok()?, listed.failed_services))
+}
+
+/// The stacks that end by themselves, and the names of those that follow a repository; empty if the daemon does not tell.
+pub(super) async fn transient_and_followed(daemon: &Daemon) -> (Vec<Transient>, Vec<String>) {
+    let request = proto::control::ListFollowsRequest::default();
+    let reply = optional(daemon, daemon.follows().list_follows(request)).await;
+    let reply = reply.map(tonic::Response::into_inner).unwrap_or_default();
+    let follows = reply.follows.into_iter().filter_map(|listed| listed.follow);
+    let names = follows.filter(|own| own.repository.is_some()).map(|own| own.name);
+    (
+        reply.transients.into_iter().map(Into::into).collect(),
+        names.collect(),
+    )
+}
+
+/// Returns the card with the quota of a stack.
+pub(super) async fn quota(daemon: &Daemon, stack: &str) -> maud::Markup {
+    let request = proto::control::ListPoliciesRequest {
+        stack: stack.into(),
+        with_use: true,
+    };
+    let reply = optional(daemon, daemon.policies().list_policies(request)).await;
+    crate::view::quota::of_stack(&reply.map(tonic::Response::into_inner).unwrap_or_default())
 }
 
 /// Lists at most `limit` objects after the first `offset`; with the limit 0, all.

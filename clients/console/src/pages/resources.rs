@@ -63,7 +63,7 @@ async fn one(visit: Visit, kind: Kind, title: &'static str, name: String) -> Res
             let services = reads::services(&visit.daemon, &[], 0, 0).await?.rows;
             Ok(vec![(
                 "details",
-                resources::details(&title, &object, &services, now()),
+                resources::details(&title, &object, &services, &visit.rights, now()),
             )])
         },
     )

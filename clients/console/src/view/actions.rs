@@ -19,6 +19,8 @@ pub(crate) enum PageAction {
     Steer(Steer),
     RunJob,
     RollBackStack,
+    StopStack,
+    StartStack,
     Drain,
     Activate,
     Revoke,
@@ -53,7 +55,7 @@ pub(crate) struct ActionWords {
 
 /// All actions.
 #[rustfmt::skip]
-pub(crate) static ACTIONS: [ActionWords; 18] = [
+pub(crate) static ACTIONS: [ActionWords; 20] = [
     ActionWords { action: PageAction::Scale, section: "services", verb: "scale", label: "Scale", is_disruptive: false,
         command: "service scale {}", effect: "A lower number stops tasks of {}.", done: "The service {} was scaled." },
     ActionWords { action: PageAction::Restart, section: "services", verb: "restart", label: "Restart", is_disruptive: true,
@@ -73,6 +75,12 @@ pub(crate) static ACTIONS: [ActionWords; 18] = [
     ActionWords { action: PageAction::RollBackStack, section: "stacks", verb: "rollback", label: "Roll back", is_disruptive: true,
         command: "stack rollback {}", effect: "All services, networks, secrets and configs of {} return to an earlier revision. The data in volumes stays as it is.",
         done: "The rollback of {} has begun." },
+    ActionWords { action: PageAction::StopStack, section: "stacks", verb: "stop", label: "Stop", is_disruptive: true,
+        command: "compose -p {} stop", done: "The stop of {} has begun.",
+        effect: "The services of {} stop, each before those that it depends on. Their settings and volumes stay." },
+    ActionWords { action: PageAction::StartStack, section: "stacks", verb: "start", label: "Start", is_disruptive: false,
+        command: "compose -p {} start", done: "The start of {} has begun.",
+        effect: "The chosen services of {} start if they are stopped or have ended. Running tasks stay." },
     ActionWords { action: PageAction::Drain, section: "nodes", verb: "drain", label: "Drain", is_disruptive: true,
         command: "node drain {}", effect: "The tasks of {} move to other nodes, and it gets no new ones.", done: "The tasks of {} are moving to other nodes." },
     ActionWords { action: PageAction::Activate, section: "nodes", verb: "activate", label: "Activate", is_disruptive: false,
@@ -178,9 +186,13 @@ impl ActionOrder {
             (PageAction::RollBackService | PageAction::RollBackStack, Some(to)) => {
                 format!("--to {to} {name}")
             }
-            _ => format!("{name}{}", self.arguments),
+            _ => name,
         };
-        parts::command(&format!("rswarm {}", self.words.command.replace("{}", &object)))
+        parts::command(&format!(
+            "rswarm {}{}",
+            self.words.command.replace("{}", &object),
+            self.arguments
+        ))
     }
 
     /// The form that confirms the action, with further fields or explanations.

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use maud::{Markup, html};
 use model::Timestamp;
+use model::access::{Rights, Role};
 use model::object::Object;
 use model::spec::{ImageRef, StackSource};
 use proto::host::Image;
@@ -100,7 +101,17 @@ pub(crate) fn list(
 }
 
 /// The page of a secret, config or network. `title` is that of its list.
-pub(crate) fn details(title: &str, object: &Object, services: &[CountedService], now: Timestamp) -> Markup {
+pub(crate) fn details(
+    title: &str,
+    object: &Object,
+    services: &[CountedService],
+    rights: &Rights,
+    now: Timestamp,
+) -> Markup {
+    let is_file = matches!(object, Object::Secret(_) | Object::Config(_)) && !object.is_earlier();
+    let replace = html! { @if is_file && rights.has(Role::Deploy, object.stack()) {
+        .actions { a.button href={ (path(&title.to_lowercase(), object.name())) "/replace" } { "Replace" } }
+    } };
     let facts = [
         ("ID", html! { span.mono { (object.key().id_text()) } }),
         ("Stack", stack(object)),
@@ -122,7 +133,7 @@ pub(crate) fn details(title: &str, object: &Object, services: &[CountedService],
         ),
     ];
     html! {
-        (heading(&[(title, &format!("/{}", title.to_lowercase()))], object.name(), html! {}))
+        (heading(&[(title, &format!("/{}", title.to_lowercase()))], object.name(), replace))
         section.card { (parts::facts(&facts)) }
         @if let Object::Config(config) = object { (card("Content", content(&config.spec.data))) }
     }

@@ -5,19 +5,23 @@ use std::collections::BTreeMap;
 use maud::{Markup, html};
 use model::Timestamp;
 use model::access::{Rights, Role};
-use model::object::Follow;
+use model::object::{Follow, Service, Transient, TransientLife};
 use proto::control::StackHistoryReply;
 
 use super::actions;
 use super::health::CountedService;
 use super::parts::{
-    Tone, ago, badge, card, counted, cut, encoded, facts, heading, link, notice, sentence, table,
+    Tone, ago, ahead, badge, card, counted, cut, encoded, facts, heading, link, notice, path, sentence, table,
 };
 use super::service::author;
 
-/// Groups services by their stacks. Services outside of stacks are left out.
-pub(crate) fn grouped(services: Vec<CountedService>) -> Vec<(String, Vec<CountedService>)> {
-    let mut stacks = BTreeMap::<String, Vec<CountedService>>::new();
+/// Groups services by their stacks. Services outside of stacks are left out. The stacks `named` need no service.
+pub(crate) fn grouped(
+    services: Vec<CountedService>,
+    named: Vec<String>,
+) -> Vec<(String, Vec<CountedService>)> {
+    let mut stacks =
+        BTreeMap::<String, Vec<CountedService>>::from_iter(named.into_iter().map(|name| (name, Vec::new())));
     for service in services {
         if let Some(stack) = service.stack.clone() {
             stacks.entry(stack).or_default().push(service);
@@ -26,16 +30,25 @@ pub(crate) fn grouped(services: Vec<CountedService>) -> Vec<(String, Vec<Counted
     stacks.into_iter().collect()
 }
 
+/// Whether a service is a job that each start runs again.
+pub(crate) fn runs_once(service: &Service) -> bool {
+    service.spec.mode.is_job() && service.spec.schedule.is_none()
+}
+
 /// The state of a stack, which is that of its worst service.
 fn state(services: &[CountedService]) -> Markup {
     let troubled = services
         .iter()
         .filter(|counted| counted.health().0 < Tone::Busy)
         .count();
+    let lasting = || services.iter().filter(|counted| !runs_once(&counted.service));
+    let stopped = lasting().filter(|counted| counted.service.is_stopped).count();
     match services.iter().map(|counted| counted.health().0).min() {
         Some(tone @ (Tone::Bad | Tone::Warn)) => {
             badge(tone, &(counted(troubled, "service") + " not in order"))
         }
+        Some(_) if stopped > 0 && stopped == lasting().count() => badge(Tone::Idle, "Stopped"),
+        Some(_) if stopped > 0 => badge(Tone::Idle, "Partly stopped"),
         Some(Tone::Busy) => badge(Tone::Busy, "In progress"),
         Some(Tone::Good) => badge(Tone::Good, "Running"),
         Some(Tone::Idle) => badge(Tone::Idle, "Idle"),
@@ -43,8 +56,42 @@ fn state(services: &[CountedService]) -> Markup {
     }
 }
 
+fn end(transient: &Transient, now: Timestamp) -> Markup {
+    match &transient.life {
+        _ if transient.ending.is_some() => badge(Tone::Busy, "Being removed"),
+        TransientLife::Branch(branch) => html! { "with the branch " code { (cut(branch)) } },
+        TransientLife::Expires { at, .. } => ahead(*at, now),
+    }
+}
+
+/// The card with the children of a parent.
+pub(crate) fn children(children: &[Transient], now: Timestamp) -> Markup {
+    let rows = html! { @for child in children { tr { td { (link("stacks", &child.name)) } td { (end(child, now)) } } } };
+    html! { @if !children.is_empty() { (card("Children", table(&["Stack", "Ends"], rows))) } }
+}
+
+/// The buttons for the login and the repository of a stack; without a name, of one that the visitor types.
+pub(crate) fn setup(name: Option<&str>, may_follow: bool, rights: &Rights) -> Markup {
+    let role = if name.is_some() {
+        rights.role_in(name)
+    } else {
+        rights.strongest()
+    };
+    let query = name
+        .map(|name| format!("?stack={}", encoded(name)))
+        .unwrap_or_default();
+    html! { @if role >= Some(Role::Deploy) { .toolbar {
+        @if may_follow { a.button href={ "/follow" (query) } { "Follow a repository" } }
+        a.button href={ "/registry-login" (query) } { "Set a registry login" }
+    } } }
+}
+
 /// The table of stacks.
-pub(crate) fn list(stacks: &[(String, Vec<CountedService>)], now: Timestamp) -> Markup {
+pub(crate) fn list(
+    stacks: &[(String, Vec<CountedService>)],
+    transients: &[Transient],
+    now: Timestamp,
+) -> Markup {
     let rows = html! {
         @for (name, services) in stacks {
             @let changed = services.iter().filter_map(|counted| Some(counted.service.origin.as_ref()?.at)).max();
@@ -54,17 +101,32 @@ pub(crate) fn list(stacks: &[(String, Vec<CountedService>)], now: Timestamp) -> 
                 td.num { (services.len()) }
                 td.num { (services.iter().map(|counted| counted.status.running).sum::<u64>()) }
                 td { (ago(changed.unwrap_or_default(), now)) }
+                @if !transients.is_empty() {
+                    @let transient = transients.iter().find(|own| own.name == *name);
+                    td { @if let Some(parent) = transient.and_then(|own| own.parent.as_deref()) { (link("stacks", parent)) } }
+                    td.wrap { @if let Some(own) = transient { (end(own, now)) } }
+                }
             }
         }
     };
-    table(&["Stack", "State", ">Services", ">Tasks ready", "Changed"], rows)
+    let mut headings = vec!["Stack", "State", ">Services", ">Tasks ready", "Changed"];
+    if !transients.is_empty() {
+        headings.extend(["Parent", "Ends"]);
+    }
+    table(&headings, rows)
 }
 
 /// The top of the page of a stack.
 pub(crate) fn head(name: &str, services: &[CountedService], good: u64, rights: &Rights) -> Markup {
+    let has_stopped = services.iter().any(|counted| counted.service.is_stopped);
+    let has_started = services.iter().any(|counted| !counted.service.is_stopped);
+    let switches = html! { @if rights.has(Role::Operate, Some(name)) {
+        @if has_stopped { a.button href={ (path("stacks", name)) "/start" } { "Start" } }
+        @if has_started { a.button href={ (path("stacks", name)) "/stop" } { "Stop" } }
+    } };
     let beside = html! {
         (state(services))
-        .actions { @if !services.is_empty() && rights.has(Role::Deploy, Some(name)) { a.button href={ "/deploy?stack=" (encoded(name)) } { "Edit" } } (actions::of_stack(name, good, rights)) }
+        .actions { (switches) @if !services.is_empty() && rights.has(Role::Deploy, Some(name)) { a.button href={ "/deploy?stack=" (encoded(name)) } { "Edit" } } (actions::of_stack(name, good, rights)) }
     };
     heading(&[("Stacks", "/stacks")], name, beside)
 }
@@ -88,6 +150,25 @@ pub(crate) fn origin(
     let mut troubles = Vec::new();
     if let Some((follow, failed)) = followed {
         rows.push(("Follows", html! { (follow.source()) }));
+        rows.extend(
+            follow
+                .repository
+                .as_ref()
+                .map(|own| ("Branches", html! { (own.branches) })),
+        );
+        rows.extend(
+            follow
+                .parent
+                .as_deref()
+                .map(|parent| ("Parent", link("stacks", parent))),
+        );
+        // A stranger names the branch, and backticks would offer a command for copying.
+        for (branch, why) in &follow.skipped {
+            troubles.push((
+                Tone::Warn,
+                format!("the branch {branch} has no stack: {why}").replace('`', "'"),
+            ));
+        }
         rows.extend(follow.deployed_at.map(|at| {
             (
                 "Last deployed commit",

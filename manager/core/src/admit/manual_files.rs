@@ -17,7 +17,7 @@ pub(super) fn record(scratch: &mut Scratch, key: Key) {
         let mut stack = scratch.stack_or_new(name);
         stack
             .manual_files
-            .retain(|known| scratch.object(*known).is_some());
+            .retain(|known| *known != key && scratch.object(*known).is_some());
         stack.manual_files.push(key);
         scratch.put(Object::Stack(Arc::new(stack)));
     }

@@ -188,6 +188,6 @@ where
 fn labels_only(kind: Kind, name: &str) -> Refusal {
     let kind = kind.as_str();
     Refusal::invalid(format!(
-        "only the labels of {kind} {name} can change: deploy its stack with the new content, or create a new {kind} with another name and update the services to use it"
+        "only the labels of {kind} {name} can change: deploy its stack with the new content, or use `rswarm {kind} replace`"
     ))
 }

@@ -11,6 +11,8 @@ const COMMANDS: &[(&str, &str)] = &[
     ("Create", "* create"),
     ("Update", "* update"),
     ("Remove", "* rm"),
+    ("ReplaceFile", "* replace"),
+    ("StoreRegistryLogin", "login --stack"),
     ("List", "* ls"),
     ("Get", "* inspect"),
     ("Watch", "events"),

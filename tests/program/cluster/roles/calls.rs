@@ -175,6 +175,8 @@ fn writes(aim: &Aim) -> Vec<Row> {
         row("Update", All(Admin), m!(c::UpdateRequest { reference: "h3", spec: spec(c::spec::Spec::Node(m!(types::NodeSpec {}))) }), ""),
         row("RollbackService", In(Operate), m!(c::RollbackServiceRequest { reference: idle }), ""),
         row("Create", In(Deploy), m!(c::CreateRequest { spec: spec(c::spec::Spec::Config(config)) }), ""),
+        row("ReplaceFile", In(Deploy), m!(c::ReplaceFileRequest { kind: Kind::Config, reference: format!("{stack}_more"), data: b"new".to_vec() }), ""),
+        row("StoreRegistryLogin", In(Deploy), m!(c::StoreRegistryLoginRequest { stack: stack, registry: "registry.test", username: "u", password: "p" }), ""),
         row("Remove", In(Deploy), m!(c::RemoveRequest { kind: Kind::Config, references: [format!("{stack}_more")] }), ""),
         row("CompareCopies", In(Deploy), m!(c::CompareCopiesRequest { service: idle.to_string() }), ""),
         row("GetRelease", In(Deploy), m!(c::GetReleaseRequest { namespace: stack }), ""),

@@ -31,6 +31,13 @@ pub(crate) const STEPS: &[Action] = &[
         ..WEB
     },
     Action {
+        name: "web-replace",
+        variants: &["secret", "config"],
+        commands: &["secret replace", "config replace"],
+        run: replace,
+        ..WEB
+    },
+    Action {
         name: "web-scale",
         variants: &["1", "5"],
         commands: &["service scale", "service rebalance"],
@@ -118,6 +125,32 @@ fn deploy(turn: &Turn) -> Outcome {
         line = format!("printf {version} >key && {line}");
     }
     turn.change(&line, &deployed(Workload::Web, &version)).map(drop)
+}
+
+/// New content is a new version, which the service has when the command succeeds.
+fn replace(turn: &Turn) -> Outcome {
+    if !turn.world.knows("secret replace")? {
+        turn.skip();
+        return Ok(());
+    }
+    turn.deploy_again(Workload::Web)?;
+    let (kind, content) = (turn.variant, turn.world.fresh());
+    let inspect = format!("rswarm {kind} inspect --format '{{{{.ID}}}}' site_key");
+    let old = turn.insist(&inspect)?.out;
+    let output = turn.attempt(&format!("printf {content} | rswarm {kind} replace -q site_key -"))?;
+    if !output.all().contains("E_LEVEL") {
+        turn.expect_code(&output, 0, "site_web");
+    }
+    if output.ok() {
+        let new = turn.insist(&inspect)?.out;
+        let spec = turn
+            .insist("rswarm service inspect --format '{{json .Spec}}' site_web")?
+            .out;
+        if new == old || !spec.contains(new.trim()) {
+            return Err(Check::ItTellsTheTruth.broken("content-is-not-replaced", "site_web", spec));
+        }
+    }
+    turn.deploy_again(Workload::Web)
 }
 
 fn scale(turn: &Turn) -> Outcome {

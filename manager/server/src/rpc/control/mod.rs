@@ -9,6 +9,7 @@ pub(crate) mod follower;
 mod image_pins;
 pub(crate) mod old_state;
 mod reads;
+mod replacements;
 mod routes;
 mod shown;
 mod stack_plan;
@@ -321,6 +322,20 @@ impl Control for ControlRpc {
             written.0.warnings.extend(late);
         }
         Ok(updated(written))
+    }
+
+    async fn replace_file(
+        &self,
+        request: Request<wire::ReplaceFileRequest>,
+    ) -> RpcResult<wire::ReplaceFileReply> {
+        replacements::file(&self.manager, request).await
+    }
+
+    async fn store_registry_login(
+        &self,
+        request: Request<wire::StoreRegistryLoginRequest>,
+    ) -> RpcResult<wire::UpdateReply> {
+        replacements::login(&self.manager, request).await
     }
 
     async fn remove(&self, request: Request<wire::RemoveRequest>) -> RpcResult<wire::RemoveReply> {

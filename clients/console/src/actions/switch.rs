@@ -1,0 +1,114 @@
+//! Stops and starts the services of a stack.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::http::StatusCode;
+use maud::{Markup, html};
+use model::access::Role;
+use model::object::Service;
+use parking_lot::Mutex;
+use tokio::task::AbortHandle;
+
+use crate::error::PageError;
+use crate::form::FormFields;
+use crate::view::actions::{ActionOrder, quoted};
+use crate::view::stack::runs_once;
+use crate::view::{parts, volume};
+use crate::visit::Daemon;
+
+/// Longest time that the answer waits for a stop. The page of the stack shows the rest.
+const STOP_WAIT: Duration = Duration::from_secs(4);
+
+/// The last stop of each stack. A stop is a series of calls, which a closed tab must not interrupt.
+static STOPS: Mutex<BTreeMap<String, AbortHandle>> = Mutex::new(BTreeMap::new());
+
+/// The services of a stack, without the jobs of `compose run`.
+async fn members(daemon: &Daemon, stack: &str) -> Result<Vec<Arc<Service>>, PageError> {
+    let mut services = client::stack::services_on_manager(daemon, stack).await?;
+    services.retain(|service| service.spec.one_off_of().is_none());
+    if services.is_empty() {
+        return Err(PageError::not_found(format!(
+            "The stack {stack} has no services."
+        )));
+    }
+    // The daemon never learns that a stop is cancelled, so it cannot refuse that.
+    if !daemon.rights().await?.has(Role::Operate, Some(stack)) {
+        return Err(PageError::new(
+            StatusCode::FORBIDDEN,
+            format!("You need the role operate in the stack {stack}."),
+        ));
+    }
+    Ok(services)
+}
+
+fn names(services: &[Arc<Service>]) -> Vec<String> {
+    services.iter().map(|service| service.spec.name.clone()).collect()
+}
+
+/// Cancels the running stop of a stack, and puts `next` in its place.
+fn replace_stop(stack: &str, next: Option<AbortHandle>) {
+    let mut stops = STOPS.lock();
+    if let Some(earlier) = stops.remove(stack) {
+        earlier.abort();
+    }
+    stops.retain(|_, stop| !stop.is_finished());
+    stops.extend(next.map(|stop| (stack.to_owned(), stop)));
+}
+
+pub(super) async fn stop_form(daemon: &Daemon, order: &ActionOrder) -> Result<Markup, PageError> {
+    let services = names(&members(daemon, &order.reference).await?);
+    let facts = [("Services", volume::links("services", &services))];
+    Ok(html! { (parts::facts(&facts)) (order.name_field(true)) })
+}
+
+/// Returns the warnings of the daemon.
+pub(super) async fn stop(
+    daemon: &Daemon,
+    stack: &str,
+    fields: &FormFields,
+) -> Result<Vec<String>, PageError> {
+    fields.confirm_name(stack)?;
+    let (services, own) = (names(&members(daemon, stack).await?), daemon.clone());
+    let work = tokio::spawn(async move { client::stack::stop(&own, &services).await });
+    replace_stop(stack, Some(work.abort_handle()));
+    match tokio::time::timeout(STOP_WAIT, work).await {
+        // Some services may have stopped, so the page must not say that nothing was changed.
+        Ok(Ok(result)) => result.map_err(|error| PageError::new(StatusCode::BAD_GATEWAY, error.message)),
+        Ok(Err(_)) => Ok(vec!["A later start or stop has replaced this one.".into()]),
+        Err(_) => Ok(vec!["Tasks are still ending. If the stack stays partly stopped, look at their nodes, and press Stop again.".into()]),
+    }
+}
+
+/// It also lists running services, because a stop may reach them before the form is sent.
+pub(super) async fn start_form(daemon: &Daemon, order: &ActionOrder) -> Result<Markup, PageError> {
+    let services = members(daemon, &order.reference).await?;
+    Ok(html! { @for service in &services { p { label {
+        input type="checkbox" name="service" value=(service.spec.name) checked[!runs_once(service)];
+        " " (service.spec.name) " "
+        span.muted { @if runs_once(service) { "a job, which would run again" } @else if service.is_stopped { "stopped" } }
+    } } } })
+}
+
+/// Starts the chosen services, and returns the warnings of the daemon.
+pub(super) async fn start(
+    daemon: &Daemon,
+    order: &mut ActionOrder,
+    fields: &FormFields,
+) -> Result<Vec<String>, PageError> {
+    let mut chosen = names(&members(daemon, &order.reference).await?);
+    chosen.retain(|name| fields.has("service", name));
+    if chosen.is_empty() {
+        return Err(PageError::new(
+            StatusCode::BAD_REQUEST,
+            "Choose at least one service.",
+        ));
+    }
+    let prefix = format!("{}_", order.reference);
+    for name in &chosen {
+        order.arguments += &format!(" {}", quoted(name.strip_prefix(&prefix).unwrap_or(name)));
+    }
+    replace_stop(&order.reference, None);
+    client::stack::start(daemon, &chosen).await
+}
