@@ -264,14 +264,15 @@ pub(crate) fn only_its_branch_or_its_time_ends_a_stack(bed: &Bed) -> Outcome {
     );
     let up = format!("up --build -f {}/compose.yaml", git.folder.display());
     push_branch(&git, "cart", ("page", "cart\n"))?;
-    bed.refused(1, &format!("{follow} shop"), "shop")?;
-    bed.refused(1, &format!("{up} --expires 1s -p shop"), "shop")?;
+    bed.refused(1, &format!("{follow} shop"), "cannot be the parent")?;
+    bed.refused(1, &format!("{up} --expires 1s -p shop"), "not available")?;
     contains(&bed.ok(1, &format!("{follow} pre"))?, "stack pre-cart has commit")?;
     bed.ok(1, &format!("{up} --expires 1h --parent pre -p pre-7"))?;
     contains(&bed.ok(1, "stack ls")?, "with the branch try/cart")?;
 
     // Mistakes of the user, of a branch and of the server.
-    bed.refused(1, &format!("{up} --change-origin -p pre-cart"), "pre-cart")?;
+    let lasting = up.replace("--build", "--no-build") + " --change-origin -p pre-cart";
+    bed.refused(1, &lasting, "ends with its branch")?;
     bed.refused(1, "stack follow --branches 'tyr/*' pre", "--purge")?;
     bed.refused(1, "stack unfollow pre", "--purge")?;
     let fixed = PROJECT.replace("data: {}", "data: {name: shop_data}");

@@ -190,6 +190,7 @@ fn writes(aim: &Aim) -> Vec<Row> {
         row("AddSilences", In(Deploy), m!(c::AddSilencesRequest { targets: [stack.to_owned()], duration_ns: 1u64 << 40 }), "shop/team"),
         row("EndSilences", In(Deploy), m!(c::EndSilencesRequest { targets: [stack.to_owned()] }), ""),
         row("RemoveReceiver", In(Deploy), team(), ""),
+        failing("ClaimStack", In(Deploy), m!(c::ClaimStackRequest { stack: stack }), InvalidArgument),
         row("AgeRecipient", In(Deploy), m!(c::AgeRecipientRequest { stack: stack }), "age1"),
         row("FollowStack", In(Deploy), m!(c::FollowStackRequest { stack: stack, repository: repository, interval_ns: 1u64 << 40 }), ""),
         row("SteerFollow", In(Operate), m!(c::SteerFollowRequest { name: stack, verb: c::FollowVerb::Pause }), ""),

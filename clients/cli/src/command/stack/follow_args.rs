@@ -30,7 +30,7 @@ pub(crate) struct FollowArgs {
     /// Keep a stack STACK-NAME for each branch that matches, such as 'try/*', and remove it with its volumes when the branch goes
     #[arg(long, value_name = "PATTERN", value_parser = NonEmptyStringValueParser::new())]
     branches: Option<String>,
-    /// Keep at most this number of stacks for branches [default: 10]
+    /// Keep at most this number of stacks for branches, up to 100 [default: 10]
     #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u32).range(1..))]
     max_branches: Option<u32>,
     /// Time between two polls [default: 1m]
