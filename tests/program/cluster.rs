@@ -925,6 +925,8 @@ const BEFORE_A_RELEASE: &[&str] = &[
     "no snapshot of a database is unsound",
     // Each of its 50 pairs waits for slow starts.
     pairs::SCENARIO,
+    // It waits for four moves, four restores and four rollouts.
+    own_users::SCENARIO,
     // It waits for rounds, two moves and a restore.
     volume_disks::SCENARIO,
 ];

@@ -166,7 +166,7 @@ pub(crate) fn records(records: &[Access], own: &str, search: &str, now: Timestam
 pub(crate) fn policies(policies: &[Policy]) -> Markup {
     let rows = html! { @for policy in policies { tr {
         td { @if policy.stack == NO_STACK { "outside of stacks" } @else if policy.stack == OTHER_STACKS { "all without a quota" } @else { (parts::link("stacks", &policy.stack)) } }
-        td { @if policy.is_enforced { "everybody" } @else { "all but administrators" } }
+        td { @if policy.is_enforced { "everybody" } @else { "all but administrators" } @if policy.demands_own_users { div { "user namespaces for everybody" } } }
         td.wrap.mono { @for allowance in &policy.allowed { div { (parts::cut(&allowance.to_string())) } } }
         td.wrap.mono { (quota_flags(&policy.quota)) }
     } } };
