@@ -27,6 +27,7 @@ const LATER_CALLS: &[(&str, Level)] = &[
         Level::REPLACED_FILES,
     ),
     ("/rswarm.control.Control/UpdateAcme", Level::ROUTES),
+    ("/rswarm.control.Follows/ClaimStack", Level::TRANSIENT_STACKS),
     ("/rswarm.control.Follows/", Level::FOLLOW),
     ("/rswarm.control.Logins/", Level::ACCESS),
     ("/rswarm.control.Policies/", Level::ACCESS),

@@ -28,6 +28,10 @@ mod confine;
 
 mod check_write;
 
+pub mod transients;
+#[cfg(test)]
+mod transients_tests;
+
 mod backups;
 mod own_users;
 #[cfg(test)]
@@ -58,7 +62,7 @@ pub use backups::{backups_hidden_before, check_backup};
 pub use check_write::check_write;
 pub use confine::{confine, confine_stack};
 pub use decide::{decide_as, is_own_name};
-pub use image_proofs::{ImageQuestion, image_questions};
+pub use image_proofs::{ImageQuestion, base_questions, image_questions};
 pub use lasting::needed_tokens;
 pub(crate) use policy::{is_guest, metadata_addresses};
 pub use policy_update::{PolicyChanges, update_policy};

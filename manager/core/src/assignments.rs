@@ -14,8 +14,11 @@ use model::assignment::{
     AssignmentDiff, AssignmentSet, Backend, EarlierPort, Peer, ServiceAccess, ServiceEndpoints,
     ServiceNetwork,
 };
-use model::object::{AccessEntry, Key, Listening, Node, NodeState, Object, Service, Task};
-use model::spec::{EndpointMode, NameMode, PortSpec, PublishMode, STACK_LABEL, ServiceMode, TaskPort};
+use model::object::{AccessEntry, Key, Listening, Node, NodeState, Object, Secret, Service, Task};
+use model::spec::{
+    ContainerSpec, EndpointMode, ImageRef, NameMode, PortSpec, PublishMode, STACK_LABEL, ServiceMode,
+    TaskPort,
+};
 use model::task_state::TaskState;
 use model::{NetworkId, NodeId, ServiceId, Timestamp, template};
 
@@ -270,6 +273,22 @@ impl Views {
     }
 }
 
+/// The parent's login for the image of a child that has none. Agents look for it under the name of the child.
+fn login_of_parent(state: &State, container: &ContainerSpec) -> Option<Secret> {
+    let child = state.transient(container.labels.get(STACK_LABEL)?)?;
+    let image = ImageRef::parse(&container.image);
+    let name = image.login_secret_of(&child.name);
+    let of_parent = state.named(Kind::Secret, &image.login_secret_of(child.parent.as_ref()?))?;
+    let (Key::Secret(id), None) = (of_parent, state.named(Kind::Secret, &name)) else {
+        return None;
+    };
+    let mut login = (**state.secret(id)?).clone();
+    // Siblings can share a node.
+    login.id.0 ^= u128::from(child.birth);
+    Arc::make_mut(&mut login.spec).name = name;
+    Some(login)
+}
+
 /// Computes all assignments of a node from the state.
 pub fn for_node(state: &State, node: NodeId) -> AssignmentSet {
     let common = Common::of(state);
@@ -307,6 +326,10 @@ pub fn for_node_by(
                 }
             }
             for container in task.spec.containers() {
+                if let Some(login) = login_of_parent(state, container) {
+                    set.secrets.insert(login.id, Arc::new(login));
+                    continue;
+                }
                 let mut logins = container.login_secrets();
                 if let Some(Key::Secret(id)) = logins.find_map(|name| state.named(Kind::Secret, &name))
                     && let Some(s) = state.secret(id)

@@ -161,7 +161,7 @@ fn problems(
     receiver: &Receiver,
     muted: Option<&MutedReceiver<'_>>,
 ) -> (Vec<Notice>, Vec<Notice>) {
-    let sees = |stack: Option<&str>| receiver.stack.is_none() || receiver.stack.as_deref() == stack;
+    let sees = |stack: Option<&str>| state.is_in_scope(receiver, stack);
     let (mut wanted, mut held) = (Vec::new(), Vec::new());
     for problem in state.problems() {
         let Some(notice) = problem.seen_by(&sees).map(beginning) else {

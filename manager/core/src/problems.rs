@@ -9,6 +9,7 @@ mod timing;
 // The rules.
 mod certificates;
 mod crowding;
+mod ended_stacks;
 mod failed_deploys;
 mod hosts;
 mod jobs;
@@ -100,6 +101,7 @@ impl ProblemTracker {
         nodes::find(state, observed, &mut findings);
         services::find(state, observed, &self.surveys, &mut findings);
         failed_deploys::find(state, now, &mut findings);
+        ended_stacks::find(state, now, &mut findings);
         outside::find(state, observed, &mut findings);
         tokens::find(state, observed, &mut findings);
         // The first reports to a new leader can show a problem, but not that one has ended.

@@ -5,13 +5,16 @@ use bech32::{Bech32, Hrp};
 use manager_core::State;
 use ring::hmac;
 
-/// The private X25519 key of a stack; `None` until a user has asked for a recipient.
-pub(crate) fn identity(state: &State, stack: &str) -> Option<[u8; 32]> {
+/// The private X25519 key of a stack; `None` until a user has asked for a recipient. Children share a key that no stack
+/// with the name of their parent has had.
+pub(crate) fn identity(state: &State, stack: &str, of_children: bool) -> Option<[u8; 32]> {
+    let as_parent = (of_children || state.is_parent(stack)).then_some(stack);
+    let text = match state.parent_of(Some(stack)).or(as_parent) {
+        Some(parent) => format!("age identity of children of {parent}"),
+        None => format!("age identity of stack {stack}"),
+    };
     let key = hmac::Key::new(hmac::HMAC_SHA256, state.age_seed()?.0.as_bytes());
-    hmac::sign(&key, format!("age identity of stack {stack}").as_bytes())
-        .as_ref()
-        .try_into()
-        .ok()
+    hmac::sign(&key, text.as_bytes()).as_ref().try_into().ok()
 }
 
 /// A private key as the crate `age` takes it. That crate reads keys only as text.

@@ -32,7 +32,7 @@ pub fn check_backup(state: &State, rights: &Rights, name: &str, backup: &BackupS
         &format!("volume {name}"),
         violations::of_backup(&Neighbourhood::new(state, state, stack), backup),
     );
-    verdict.close(stack, "use S3 with TLS and a secret of the stack")
+    verdict.close(state.family(stack), "use S3 with TLS and a secret of the stack")
 }
 
 /// The time before which the backups under the name of a volume are hidden from a user. A secret that is only lent also opens the

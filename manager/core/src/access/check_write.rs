@@ -11,7 +11,7 @@ use super::neighbours::{Neighbourhood, owner_of};
 use super::policy::{allows, is_confined};
 use super::verdict::PolicyVerdict;
 use super::visible::{lacks_role, stack_of};
-use super::{backups, quotas, sharing, violations};
+use super::{backups, quotas, sharing, transients, violations};
 use crate::admit::{Refusal, RefusalKind};
 use crate::network::routes;
 use crate::state::volumes::owner;
@@ -24,8 +24,10 @@ use crate::txn::{Action, Change, Entry, Txn};
 /// # Errors
 /// [`Refusal`] if the user lacks a role for an object as it was or as it would be, or if the policy of a stack refuses the result.
 pub fn check_write(before: &State, txn: &Txn, rights: &Rights, needs: Role) -> Result<(), Refusal> {
+    transients::check(before, txn, rights)?;
     if txn.is_empty()
         || rights.is_admin()
+            && before.transients().all(|own| own.parent.is_none())
             && !before
                 .policies()
                 .any(|policy| policy.is_enforced || policy.demands_own_users || !policy.quota.is_empty())
@@ -81,7 +83,7 @@ pub fn check_write(before: &State, txn: &Txn, rights: &Rights, needs: Role) -> R
         if restarting && !allows(before, *stack, S::RestartDependents, "") {
             verdict.add("", [(S::RestartDependents, String::new())]);
         }
-        verdict.close(*stack, "change the request")?;
+        verdict.close(before.family(*stack), "change the request")?;
     }
     super::own_users::check(before, txn)?;
     check_taken_ports(before, &after, rights, &changes.items)?;
@@ -196,6 +198,15 @@ pub(super) fn require_for(
                 role,
                 stacks.into_iter().find(|stack| !has_role(stack)).flatten(),
             )
+        }
+        // A new child gives the users of its parent no role yet.
+        Object::Access(access)
+            if access
+                .entry
+                .transient()
+                .is_some_and(|own| rights.has(role, own.parent.as_deref())) =>
+        {
+            Ok(())
         }
         Object::Access(access) if access.entry.follow().is_some() || stack_of(state, object).is_some() => {
             require(rights, role, stack_of(state, object))

@@ -13,6 +13,7 @@ use super::neighbours::Neighbourhood;
 use super::own_users;
 use super::policy::{allows, is_confined};
 use super::sharing::had;
+use super::transients::rights_inside;
 use super::verdict::PolicyVerdict;
 use super::violations::{avoids_managers, chooses_managers};
 use crate::admit::Refusal;
@@ -41,6 +42,10 @@ pub fn confine(
         .or(stored.and_then(|s| stack_of_service(s)))
         .or(label.as_deref());
     spec.is_confined = stored.is_some_and(|stored| stored.spec.is_confined);
+    // Each branch has the settings of production, and nobody would remove its backups.
+    if state.parent_of(stack).is_some() {
+        spec.task.mounts_mut().for_each(Mount::remove_protection);
+    }
     // An administrator may choose a manager.
     if !is_confined(state, rights, stack) && spec.is_confined && chooses_managers(state, spec) {
         spec.is_confined = stored.is_some_and(|stored| keeps_placement(state, &stored.spec, spec));
@@ -59,7 +64,12 @@ pub fn confine(
         return Ok(());
     }
     let around = Neighbourhood::new(state, state, stack);
-    check_callers(&around, rights, stored.map(|stored| &*stored.spec), spec)?;
+    check_callers(
+        &around,
+        &rights_inside(state, rights, stack),
+        stored.map(|stored| &*stored.spec),
+        spec,
+    )?;
     name_owners(&around, spec, None);
     keep_off_managers(&around, spec, None);
     Ok(())
@@ -178,7 +188,7 @@ fn check_callers(
             verdict.add("allow_from", [(PolicySetting::Service, name.clone())]);
         }
     }
-    verdict.close(around.stack, "change the request")
+    verdict.close(around.state.family(around.stack), "change the request")
 }
 
 /// Whether the tasks of a service would wait for ever on workers, or start there without their files.

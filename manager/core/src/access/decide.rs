@@ -43,6 +43,7 @@ pub fn decide_as(
     let is_known = |object: &Object| match object {
         Object::Access(access) => {
             matches!(access.entry, model::object::AccessEntry::Policy(_))
+                || access.entry.transient().is_some()
                 || (access.entry.follow()).is_some_and(|follow| sight.sees_stack(follow.stack.as_deref()))
                 || (access.entry.receiver()).is_some_and(|r| sight.sees_stack(r.stack.as_deref()))
                 || (access.entry.silence()).is_some_and(|s| sight.sees_stack(s.stack.as_deref()))
@@ -143,6 +144,12 @@ fn held_outside(state: &State, service: &Service) -> Option<String> {
 /// The refusal of a request that only foreign objects hinder. `admitted` is its result without them.
 fn hindrance(state: &State, admitted: &Admitted, kind: RefusalKind) -> Refusal {
     for action in &admitted.txn.actions {
+        if let Action::Put(Object::Access(record)) = action
+            && let Some(new) = record.entry.transient()
+            && state.transient(&new.name).is_none()
+        {
+            return super::transients::not_free(&new.name);
+        }
         if let Action::Put(object) = action
             && let Some((kind, _)) = object.key().parts()
             && let Some(other) = state.named(kind, object.name()).and_then(|key| state.object(key))

@@ -2,6 +2,7 @@
 //!
 //! The record of a following lends the rights of a user, so it is a record about access.
 
+mod branches;
 mod consequences;
 mod kept_options;
 mod results;
@@ -53,6 +54,8 @@ pub enum FollowOrder {
     Resume,
     /// Forget the record.
     End,
+    /// Forget the record, and end the stacks of its branches.
+    Purge,
 }
 
 /// Adds a record to a decision, or its removal.
@@ -286,6 +289,10 @@ pub fn rights_of(state: &State, follow: &Follow) -> Result<Rights, Refusal> {
             "this cluster was restored and the original may still run: if this is no drill, run `rswarm swarm update --successor`".into(),
         ));
     }
+    // Without its record, the stack would have no policy.
+    if follow.parent.is_some() {
+        super::transients::check_birth(state, &follow.name, follow.birth)?;
+    }
     lasting::of_following(state, follow).ok_or_else(|| {
         Refusal::forbidden(format!(
             "the token of {}, with whose rights {} follows, was revoked or lacks the role deploy: with a valid token, {}",
@@ -300,6 +307,8 @@ pub fn rights_of(state: &State, follow: &Follow) -> Result<Rights, Refusal> {
 fn renewal(follow: &Follow) -> &'static str {
     if follow.is_service() {
         "set another image or another --follow-image; after the revocation of the old token, the role deploy can also run `rswarm follow resume --service NAME`"
+    } else if follow.parent.is_some() {
+        "run `rswarm stack follow` for its parent again"
     } else {
         "run `rswarm stack follow` again"
     }
@@ -344,6 +353,7 @@ pub fn follow_stack(sight: Sight<'_>, mut wanted: Follow) -> Result<Admitted, Re
     check_repository(repository, &wanted.host_keys)
         .and(check_interval(wanted.interval))
         .map_err(no)?;
+    branches::check_order(state, &name, repository)?;
     if !repository.reach.is_empty() {
         level::require(state, Level::REACH, &format!("stack {name}: --reach"), "lose it")?;
     }
@@ -382,6 +392,7 @@ pub fn follow_stack(sight: Sight<'_>, mut wanted: Follow) -> Result<Admitted, Re
     wanted.asked = old.map_or(0, |old| old.asked).max(state.index()) + 1;
     wanted.stack = Some(name);
     let mut admitted = Admitted::default();
+    branches::share_pause(state, &mut admitted, &wanted);
     put(state, &mut admitted, wanted);
     Ok(admitted)
 }
@@ -399,7 +410,7 @@ pub fn steer(
     let (mut follow, mut admitted) = (find(sight, is_service, name)?, Admitted::default());
     let role = match order {
         FollowOrder::Poll | FollowOrder::Pushed | FollowOrder::Pause => Role::Operate,
-        FollowOrder::Resume | FollowOrder::End => Role::Deploy,
+        FollowOrder::Resume | FollowOrder::End | FollowOrder::Purge => Role::Deploy,
     };
     sight.require(role, follow.stack.as_deref())?;
     if !is_service && matches!(order, FollowOrder::Pause | FollowOrder::End) {
@@ -438,16 +449,18 @@ pub fn steer(
             follow.asked += 1;
         }
         FollowOrder::Pause => follow.paused = format!("by {:.128}", by.name),
-        FollowOrder::End if is_service => {
+        FollowOrder::End | FollowOrder::Purge if is_service => {
             return Err(Refusal::invalid(format!(
                 "service {name} follows by a setting of its spec: end it with `rswarm service update --follow-image 0s {name}`"
             )));
         }
-        FollowOrder::End => {
+        FollowOrder::End | FollowOrder::Purge => {
+            branches::end(sight.state, &mut admitted, &follow, order == FollowOrder::Purge)?;
             write(sight.state, &mut admitted, follow_id(false, name), None);
             return Ok(admitted);
         }
     }
+    branches::share_pause(sight.state, &mut admitted, &follow);
     put(sight.state, &mut admitted, follow);
     Ok(admitted)
 }

@@ -9,7 +9,7 @@ use model::spec::ImageRef;
 
 use super::neighbours::{images_of_stack, is_image_id, owner_of, repository};
 use super::policy::allows;
-use super::verdict::PolicyVerdict;
+use super::verdict::{PolicyVerdict, check_image};
 use crate::admit::Refusal;
 use crate::images::Inventory;
 use crate::state::{Kind, State, stack_of_service};
@@ -61,6 +61,38 @@ pub fn image_questions(
             }
         }
     }
+    questions_about(state, images, held)
+}
+
+/// The questions for an image on which a child builds. A build can copy all its files, so the stack must be allowed to run it.
+///
+/// # Errors
+/// [`Refusal`] if the policy refuses the image.
+pub fn base_questions(
+    state: &State,
+    stack: &str,
+    image: &str,
+    held: &Inventory,
+) -> Result<BTreeSet<ImageQuestion>, Refusal> {
+    check_image(state, stack, image)?;
+    questions_about(state, BTreeSet::from([(Some(stack), image)]), held)
+}
+
+/// Whether an image has the name that a transient stack gives to its builds.
+fn is_own_build(state: &State, stack: Option<&str>, image: &str) -> bool {
+    let name = repository(image);
+    stack.and_then(|stack| state.transient(stack)).is_some_and(|own| {
+        !name.contains('/')
+            && name.starts_with(&format!("{}-", own.name))
+            && name.ends_with(&format!("-{}", own.birth))
+    })
+}
+
+fn questions_about(
+    state: &State,
+    images: BTreeSet<(Option<&str>, &str)>,
+    held: &Inventory,
+) -> Result<BTreeSet<ImageQuestion>, Refusal> {
     let mut questions = BTreeSet::new();
     for (stack, image) in images {
         // The policy judges a bare ID.
@@ -75,7 +107,10 @@ pub fn image_questions(
             if digest.is_some() && has_run(state, stack, &is_same) {
                 continue;
             }
-            let (login, stack) = (login_of(state, stack, image), stack.map(str::to_owned));
+            let (login, stack) = (
+                login_of(state, stack, image),
+                state.family(stack).map(str::to_owned),
+            );
             questions.insert(ImageQuestion {
                 image: asked,
                 login,
@@ -91,11 +126,14 @@ fn has_run(state: &State, stack: Option<&str>, is_wanted: &dyn Fn(&str) -> bool)
     images_of_stack(state, stack).any(is_wanted)
 }
 
-/// The login of the stack, else that of the cluster. The policy decides for which repositories a stack may use the latter.
+/// The login of the stack, of its parent, or of the cluster. The policy decides for which repositories a stack may use the last.
 pub(super) fn login_of(state: &State, stack: Option<&str>, image: &str) -> Option<(String, Vec<u8>)> {
     let parts = ImageRef::parse(image);
-    let own = stack.map(|stack| parts.login_secret_of(stack));
-    own.into_iter().chain([parts.login_secret()]).find_map(|name| {
+    let own = stack
+        .into_iter()
+        .chain(state.parent_of(stack))
+        .map(|stack| parts.login_secret_of(stack));
+    own.chain([parts.login_secret()]).find_map(|name| {
         let Object::Secret(secret) = state.object(state.named(Kind::Secret, &name)?)? else {
             return None;
         };
@@ -129,6 +167,10 @@ fn to_confirm(
     // Such a login may bring the image later. And a copy from another node looks like a build.
     let may_be_private = name.contains('/') && has_foreign_login(state, stack, image);
     let meanings = held.meanings(image);
+    // The report of its node may still be on the way.
+    if meanings.is_empty() && is_own_build(state, stack, image) {
+        return Ok(asked);
+    }
     if meanings.is_empty() && !is_allowed(&name) && (may_be_private || parts.digest.is_some()) {
         asked.push(image.to_owned());
     }
@@ -144,7 +186,7 @@ fn to_confirm(
             continue;
         }
         if is_by_id && same.is_empty() {
-            return Err(refusal(stack, id, "use a name that this image has"));
+            return Err(refusal(state.family(stack), id, "use a name that this image has"));
         }
         let pulled = same.iter().copied().find(|known| known.contains('@'));
         let is_doubtful = match pulled {

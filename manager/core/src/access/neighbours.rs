@@ -117,6 +117,11 @@ impl<'a> Neighbourhood<'a> {
         stack_of_service(service) == self.stack
     }
 
+    /// Whether a stack is this one, or shares its policy.
+    pub(super) fn is_in_family(&self, stack: Option<&str>) -> bool {
+        self.state.family(stack) == self.state.family(self.stack)
+    }
+
     pub(super) fn has(&self, key: Key) -> bool {
         self.state
             .object(key)
@@ -241,7 +246,11 @@ impl<'a> Neighbourhood<'a> {
             && has_login(&parts.login_secret())
             && self
                 .stack
-                .is_some_and(|stack| !has_login(&parts.login_secret_of(stack)));
+                .is_some_and(|stack| !has_login(&parts.login_secret_of(stack)))
+            && self
+                .before
+                .parent_of(self.stack)
+                .is_none_or(|parent| !has_login(&parts.login_secret_of(parent)));
         let is_private = |word: &str| known.private.contains(word) && !known.own.contains(word);
         is_private(&name)
             || parts.digest.is_some_and(is_private)
@@ -258,6 +267,8 @@ impl<'a> Neighbourhood<'a> {
             for container in service.spec.task.containers() {
                 let name = repository(&container.image);
                 let is_private = || match name.contains('/') {
+                    // The registry still has to confirm the image of a sibling.
+                    true if self.is_in_family(stack_of_service(service)) => false,
                     true => (container.login_secrets())
                         .any(|login| self.before.named(Kind::Secret, &login).is_some()),
                     // Without a slash, it is an official image of Docker Hub, or a build. A deploy names its builds STACK-SERVICE.

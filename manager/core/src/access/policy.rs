@@ -15,9 +15,11 @@ use crate::state::{State, stack_of_service};
 /// Maximum length of the value of an exception, in bytes. The name of a volume and every usual path fit.
 pub(super) const VALUE_MAX: usize = 300;
 
-/// Whether the policy of a stack holds for a user.
+/// Whether the policy of a stack holds for a user. That of a child holds for all.
 pub(super) fn is_confined(state: &State, rights: &Rights, stack: Option<&str>) -> bool {
-    !rights.is_admin() || (state.policy(stack.unwrap_or(NO_STACK))).is_some_and(|policy| policy.is_enforced)
+    !rights.is_admin()
+        || state.parent_of(stack).is_some()
+        || (state.policy(stack.unwrap_or(NO_STACK))).is_some_and(|policy| policy.is_enforced)
 }
 
 /// Whether the policy of a stack covers a setting. `wanted` has the spelling of [`spelled`].

@@ -124,6 +124,11 @@ pub fn update_policy(state: &State, changes: &PolicyChanges) -> Result<Admitted,
         &format!("the policy of stack {stack}"),
         "lose it",
     )?;
+    if let Some(parent) = state.parent_of(Some(stack)) {
+        return Err(Refusal::invalid(format!(
+            "stack {stack} has the policy and the quota of its parent: run the command for {parent}"
+        )));
+    }
     let old = state.policy(stack).cloned().unwrap_or_default();
     let mut allowed = BTreeSet::from_iter(old.allowed.iter().cloned());
     for given in &changes.deny {

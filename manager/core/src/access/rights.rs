@@ -1,6 +1,6 @@
 //! Finds the rights that a token gives at a certain time.
 
-use model::access::Rights;
+use model::access::{Grant, Rights};
 use model::object::{Token, TokenDigest, TokenKind};
 use model::{AccessId, Timestamp};
 
@@ -41,7 +41,7 @@ pub(super) fn living(state: &State, id: AccessId, now: Timestamp) -> Result<&Tok
     Err(unknown())
 }
 
-/// The rights of a token: its own grants, and those of its bindings that still exist.
+/// The rights of a token: its own grants, and those of its bindings that still exist. A role in a parent holds in its children.
 ///
 /// # Errors
 /// [`RefusalKind::Denied`] if the token is unknown, has ended, is an invitation, or has no grant left.
@@ -64,6 +64,14 @@ pub fn roles(state: &State, token: AccessId) -> Result<Rights, Refusal> {
     let bound = token.bindings.iter().filter_map(|id| state.binding(*id));
     let mut grants = token.grants.clone();
     grants.extend(bound.map(|binding| binding.grant.clone()));
+    for child in state.transients().filter(|own| own.parent.is_some()) {
+        let of_parent = grants.iter().filter(|grant| grant.stack == child.parent);
+        let role = of_parent.map(|grant| grant.role).max();
+        grants.extend(role.map(|role| Grant {
+            role,
+            stack: Some(child.name.clone()),
+        }));
+    }
     grants.sort_unstable();
     grants.dedup();
     if grants.is_empty() {

@@ -14,7 +14,7 @@ use super::violations::{self, Violation};
 use super::visible::stack_of_task;
 use crate::admit::{Refusal, RefusalKind};
 use crate::schedule::filter::suits;
-use crate::state::State;
+use crate::state::{State, stack_of_service};
 
 /// Number of tasks that a stack may have without an exception.
 const TASKS_MAX: u64 = 100;
@@ -126,7 +126,7 @@ fn tasks_of_stack(around: &Neighbourhood<'_>) -> u64 {
     let services = around
         .state
         .services()
-        .filter(|service| around.has_service(service));
+        .filter(|service| around.is_in_family(stack_of_service(service)));
     services.map(|service| most(&service.spec)).sum()
 }
 
@@ -135,7 +135,7 @@ fn objects_of_stack(around: &Neighbourhood<'_>) -> u64 {
     let own = all
         .into_iter()
         .flatten()
-        .filter(|o| owner_of(o) == around.stack && !o.is_earlier());
+        .filter(|o| around.is_in_family(owner_of(o)) && !o.is_earlier());
     own.count() as u64
 }
 
@@ -151,7 +151,7 @@ pub fn check_entry(state: &State, task: &Task) -> Result<(), Refusal> {
     let mut verdict = PolicyVerdict::default();
     verdict.add(&format!("task {}", task.name()), found);
     verdict.close(
-        around.stack,
+        state.family(around.stack),
         "only an administrator may enter such a task: use another one",
     )
 }
@@ -166,5 +166,5 @@ pub fn check_image(state: &State, stack: &str, image: &str) -> Result<(), Refusa
         "",
         violations::of_image(&Neighbourhood::new(state, state, Some(stack)), image),
     );
-    verdict.close(Some(stack), "use another image")
+    verdict.close(state.family(Some(stack)), "use another image")
 }

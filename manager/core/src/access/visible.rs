@@ -34,6 +34,7 @@ pub fn stack_of<'a>(state: &'a State, object: &'a Object) -> Option<&'a str> {
         Object::Volume(volume) => owner::of(state, &volume.name).stack(),
         Object::Stack(stack) => Some(&stack.name),
         Object::Cluster(_) | Object::Node(_) | Object::Certificate(_) | Object::Issuers(_) => None,
+        Object::Access(access) if access.entry.transient().is_some() => Some(access.entry.name()),
         Object::Access(access) => match (access.entry.receiver(), access.entry.silence()) {
             (Some(receiver), _) => receiver.stack.as_deref(),
             (_, Some(silence)) => silence.stack.as_deref(),

@@ -76,6 +76,11 @@ fn new_volumes(state: &State, group: &[&DeclaredService]) -> Option<Vec<Volume>>
     let record = |name: &String| Volume {
         owner: volumes::owner::to_record(state, name, None),
         home: Some(home),
+        made_by: users
+            .iter()
+            .map(|user| volumes::maker::stamp(state, user, name, name))
+            .max()
+            .unwrap_or(0),
         may_have_data: true,
         ..volumes::blank(state, name.clone())
     };

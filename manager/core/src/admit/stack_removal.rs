@@ -19,6 +19,7 @@ pub fn remove_stacks(state: &State, namespaces: &[String]) -> Result<Admitted, R
     let mut admitted = take_down_stacks(state, namespaces, false, &[])?;
     for action in admitted.txn.actions.iter().rev() {
         if let Action::Put(Object::Stack(stack)) = action
+            && state.transient(&stack.name).is_none()
             && stack.history.last().is_some_and(|r| r.number > stack.oldest)
         {
             let (name, days) = (&stack.name, REMOVED_STACK_AGE.as_secs() / (24 * 3600));
@@ -71,10 +72,17 @@ fn remove(
     let mut change = StackUpdate::new(state, "rm");
     let mut removed = Vec::new();
     for namespace in namespaces {
-        let has_remains = state.stack(namespace).is_some() || state.stack_objects(namespace).next().is_some();
+        let transient = state.transient(namespace);
+        let has_remains = transient.is_some()
+            || state.stack(namespace).is_some()
+            || state.stack_objects(namespace).next().is_some();
         let has_network = state.stack_objects(namespace).any(|own| is_left_network(&own));
         if !(state.has_stack(namespace) || has_network || purge && has_remains) {
             let hint = match state.follow(false, namespace) {
+                Some(own) if own.has_branches() => {
+                    ": `rswarm stack unfollow --purge` ends the stacks of its branches"
+                }
+                _ if transient.is_some() => ": --purge deletes its volumes, and frees its name",
                 Some(_) => ", but a commit may still deploy it: `rswarm stack unfollow` ends its following",
                 None => "",
             };
@@ -111,6 +119,12 @@ fn remove(
         change
             .warnings
             .extend(has_generated.then(|| format!("The generated secrets of stack {namespace} {fate}")));
+        if let Some(own) = transient.filter(|_| purge) {
+            change.scratch.put(state.ending_record(own));
+            change.warnings.push(format!(
+                "Stack {namespace} has ended, so the volumes that it has made are deleted too"
+            ));
+        }
         if purge {
             change
                 .scratch

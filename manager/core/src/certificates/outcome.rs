@@ -15,6 +15,7 @@ use super::accounts;
 use super::choice::{ChainChoice, keeps_spares};
 use super::dns_job::{self, DnsAction};
 use crate::admit::Admitted;
+use crate::state::volumes::maker::birth_of;
 use crate::state::{Scratch, State};
 use crate::txn::Action;
 
@@ -223,7 +224,12 @@ pub fn record(
     let mut actions = Vec::new();
     let certificate = &mut edit.certificate;
     match outcome {
-        CertificateOutcome::Used(is_used) => certificate.unused_since = (!is_used).then_some(now),
+        CertificateOutcome::Used(is_used) => {
+            certificate.unused_since = (!is_used).then_some(now);
+            if *is_used && certificate.made_by != 0 {
+                certificate.made_by = maker_of(state, name);
+            }
+        }
         CertificateOutcome::Chosen(offer) => {
             let choice = ChainChoice::new(state, name, now);
             choice.apply(certificate, offer.as_ref().filter(|_| !choice.is_api));
@@ -271,6 +277,17 @@ pub fn record(
     admitted
 }
 
+/// The birth of the transient stack that serves a host name; 0 if a lasting stack does, or none.
+fn maker_of(state: &State, name: &str) -> u64 {
+    if state.transients().next().is_none() {
+        return 0;
+    }
+    let users = state
+        .services()
+        .filter(|s| s.spec.effective_routes().iter().any(|route| route.host == name));
+    users.map(|user| birth_of(state, user)).min().unwrap_or(0)
+}
+
 /// A certificate during one change.
 struct CertificateEdit {
     scratch: Scratch,
@@ -293,7 +310,7 @@ impl CertificateEdit {
             failure: None,
             is_renewal_requested: false,
             unused_since: None,
-            made_by: 0,
+            made_by: maker_of(state, name),
         };
         Self {
             scratch: Scratch::new(state),

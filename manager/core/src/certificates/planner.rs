@@ -96,10 +96,12 @@ impl CertificatePlanner {
         self.sources.automatic = automatic_names(state);
         self.stacks.clear();
         for service in state.services() {
-            let Some(stack) = &service.owner else { continue };
+            let Some(stack) = state.family(service.owner.as_deref()) else {
+                continue;
+            };
             let routes = service.spec.effective_routes();
             self.stacks
-                .extend(routes.iter().map(|route| (route.host.clone(), stack.clone())));
+                .extend(routes.iter().map(|route| (route.host.clone(), stack.to_owned())));
         }
     }
 

@@ -127,7 +127,9 @@ pub(super) fn next(
         // The limits of an authority make its certificates and its failures worth keeping.
         let is_ordered = certificate.chains().any(|signed| signed.directory.is_some());
         let is_kept = (is_ordered || certificate.failure.is_some()) && now < since + UNUSED_AGE_MAX;
-        return if is_kept {
+        let is_orphan =
+            certificate.made_by != 0 && state.transients().all(|own| own.birth != certificate.made_by);
+        return if is_kept && !is_orphan {
             AcmeStep::Wait(since + UNUSED_AGE_MAX)
         } else {
             AcmeStep::Record(CertificateOutcome::Removed)

@@ -35,7 +35,13 @@ pub(super) fn services_by_scope(state: &State) -> BTreeMap<Option<&str>, Vec<&Se
         return scopes;
     }
     for service in state.services() {
-        for scope in stack_of_service(service).map(Some).into_iter().chain([None]) {
+        let stack = stack_of_service(service);
+        for scope in stack
+            .into_iter()
+            .chain(state.parent_of(stack))
+            .map(Some)
+            .chain([None])
+        {
             if let Some(services) = scopes.get_mut(&scope) {
                 services.push(service);
             }

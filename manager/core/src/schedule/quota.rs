@@ -53,6 +53,7 @@ fn parts_on<'a>(
 ) -> Vec<QuotaPart<'a>> {
     let counts = |stack: Option<&str>| {
         stack.unwrap_or(NO_STACK) == policy
+            || state.parent_of(stack) == Some(policy)
             || policy == OTHER_STACKS && policy_for(state, stack).is_none_or(|own| own.stack == policy)
     };
     let services = state.services().filter(|s| counts(stack_of_service(s)));

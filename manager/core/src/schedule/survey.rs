@@ -10,7 +10,7 @@ use model::{Bytes, NodeId};
 
 use super::constraint::all_hold;
 use crate::state::volumes::{
-    blank, is_bound, is_lost_unwritten, of_task, owner, services_with, shared_by, uses, writes_to,
+    blank, is_bound, is_lost_unwritten, maker, of_task, owner, services_with, shared_by, uses, writes_to,
 };
 use crate::state::{Scratch, State};
 
@@ -32,6 +32,12 @@ pub(crate) fn survey(
     mount: DiskVolume<'_>,
 ) -> Survey {
     let known = state.volume(&name);
+    let made_by = match (known, state.service(task.service)) {
+        // The data of a volume that another stack mounts must outlast its maker.
+        (Some(known), Some(user)) if known.made_by != 0 && known.made_by != maker::birth_of(state, user) => 0,
+        (Some(known), _) => known.made_by,
+        (None, user) => user.map_or(0, |user| maker::stamp(state, user, mount.name, &name)),
+    };
     // The spec of the service counts, so that tasks of two specs do not change the scope back and forth.
     let is_current = || {
         state
@@ -50,6 +56,7 @@ pub(crate) fn survey(
     };
     if let Some(known) = known.filter(stands) {
         let mut volume = (**known).clone();
+        volume.made_by = made_by;
         volume.home = volume.home.filter(|_| is_bound(state, known));
         if is_lost_unwritten(state, known) {
             (volume.home, volume.epoch) = (None, known.epoch + 1);
@@ -105,6 +112,7 @@ pub(crate) fn survey(
     };
     (volume.owner, volume.size, volume.scope) = (owner, size, scope);
     (volume.home, volume.may_have_data) = (home, home.is_some());
+    volume.made_by = if has_folder { 0 } else { made_by };
     volume.role = if has_folder {
         VolumeRole::Adopt
     } else {
@@ -158,6 +166,13 @@ fn nodes_of_last_use<'a>(tasks: impl Iterator<Item = &'a Arc<Task>>, name: &str)
 
 /// Whether the users of a volume can all run on its home. Replicas that have files on several nodes already keep them.
 pub(crate) fn can_share_a_node(state: &State, name: &str, users: &[&Arc<Service>]) -> bool {
+    // Only a volume with a home can be deleted with its stack.
+    if users
+        .iter()
+        .any(|s| shared_by(s).any(|(own, v)| own == name && maker::stamp(state, s, v.name, name) != 0))
+    {
+        return true;
+    }
     let is_split = || state.nodes_with_files(name).nth(1).is_some();
     users
         .iter()

@@ -253,6 +253,10 @@ impl State {
     pub fn receiver(&self, name: &str) -> Option<&Receiver> {
         self.access.others.get(&receiver_id(name))?.entry.receiver()
     }
+    /// Whether a receiver hears of a stack. That of a parent hears of its children.
+    pub(crate) fn is_in_scope(&self, receiver: &Receiver, stack: Option<&str>) -> bool {
+        [None, stack, self.parent_of(stack)].contains(&receiver.stack.as_deref())
+    }
     /// All receivers of notifications.
     pub fn receivers(&self) -> impl Iterator<Item = &Receiver> {
         (self.access.others.values()).filter_map(|record| record.entry.receiver())

@@ -4,6 +4,7 @@
 //! there or wait.
 
 pub(super) mod index;
+pub(crate) mod maker;
 pub mod owner;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use manager_core::access::{ImageQuestion, image_questions};
+use manager_core::access::{ImageQuestion, base_questions, image_questions};
 use manager_core::admit::{Pinning, ResolveImage};
 use manager_core::images::downloads::{BlobSource, Downloads};
 use manager_core::images::{HeldImage, Inventory, InventoryError, needed, sources};
@@ -157,6 +157,15 @@ impl ClusterImages {
     /// Returns the questions to registries on which the change of a token depends.
     pub(crate) fn questions(&self, state: &State, txn: &Txn) -> Result<BTreeSet<ImageQuestion>, Refusal> {
         image_questions(state, txn, &self.inventory.lock())
+    }
+
+    /// Returns the questions on which the build of a child depends.
+    pub(crate) fn questions_for_base(
+        &self,
+        stack: &str,
+        image: &str,
+    ) -> Result<BTreeSet<ImageQuestion>, Refusal> {
+        base_questions(&self.log.read(), stack, image, &self.inventory.lock())
     }
 
     /// Tells a node where to get a blob, a part of an image, that several nodes need from a registry: one node

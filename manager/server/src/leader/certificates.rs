@@ -211,6 +211,7 @@ fn changes_routes(event: &LogEvent) -> bool {
                 only.spec.has_routes()
             }
             (_, Some(Object::Secret(_))) => true,
+            (Some(Object::Access(ended)), None) if ended.entry.transient().is_some() => true,
             _ => [Key::Cluster, Key::Access(manager_core::state::API_ID)].contains(&change.key),
         })
 }

@@ -9,6 +9,7 @@ pub(crate) mod deploy_loop;
 pub(crate) mod member_changes;
 pub(crate) mod notify_loop;
 pub(crate) mod problem_loop;
+pub(crate) mod sweep_loop;
 pub(crate) mod traffic_loop;
 pub(crate) mod volume_loop;
 pub(crate) mod write_queue;

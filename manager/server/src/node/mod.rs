@@ -36,7 +36,8 @@ use crate::dispatcher::Dispatcher;
 use crate::leader::problem_loop::ProblemWatch;
 use crate::leader::write_queue::{WriteError, WriteQueue};
 use crate::leader::{
-    certificates, control_loop, deploy_loop, member_changes, notify_loop, traffic_loop, volume_loop,
+    certificates, control_loop, deploy_loop, member_changes, notify_loop, sweep_loop, traffic_loop,
+    volume_loop,
 };
 use crate::membership::{Membership, NEEDS_UNLOCKING, NOT_IN_CLUSTER};
 use crate::raft::{
@@ -589,6 +590,7 @@ impl Manager {
         tasks.spawn(traffic_loop::run(writer.clone(), dispatcher.traffic.clone()));
         tasks.spawn(certificates::run(writer.clone(), dispatcher.assignments.clone()));
         tasks.spawn(deploy_loop::run(writer.clone()));
+        tasks.spawn(sweep_loop::run(writer.clone(), dispatcher.volumes.clone()));
         tasks.spawn(step_loop::run(self.clone(), writer.clone()));
         tasks.spawn(notify_loop::run(writer.clone()));
         tasks.spawn(log.clone().watch_leaders());

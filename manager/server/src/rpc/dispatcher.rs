@@ -300,8 +300,16 @@ impl Dispatcher for DispatcherRpc {
     ) -> RpcResult<wire::NeededImagesReply> {
         let node = calling_node(&request)?;
         let session = request.into_inner().session;
-        let references = (self.manager.require_cluster()?.dispatcher.images).needed(node, &session)?;
-        Ok(Response::new(wire::NeededImagesReply { references }))
+        let cluster = self.manager.require_cluster()?;
+        let references = cluster.dispatcher.images.needed(node, &session)?;
+        // A deposed leader would take a new stack for an ended one.
+        let is_current = cluster.log.confirm().await.is_ok();
+        let state = cluster.log.read();
+        Ok(Response::new(wire::NeededImagesReply {
+            references,
+            living_births: state.transients().map(|own| own.birth).collect(),
+            knows_births: is_current && !state.is_drill(),
+        }))
     }
 
     async fn find_volumes(

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use base64::Engine;
-use manager_core::access::Sight;
 use manager_core::access::follow::{self, FollowOrder};
+use manager_core::access::{Sight, transients};
 use manager_core::{Kind, Refusal};
 use model::InvalidValue;
 use model::access::Role;
@@ -125,6 +125,7 @@ impl Follows for FollowsRpc {
             wire::FollowVerb::Poll => FollowOrder::Poll,
             wire::FollowVerb::Pause => FollowOrder::Pause,
             wire::FollowVerb::Resume => FollowOrder::Resume,
+            wire::FollowVerb::End if request.purge => FollowOrder::Purge,
             wire::FollowVerb::End => FollowOrder::End,
             wire::FollowVerb::Pushed => FollowOrder::Pushed,
         };
@@ -162,14 +163,42 @@ impl Follows for FollowsRpc {
         records.retain(|record| sight.sees_stack(record.stack.as_deref()));
         records.sort_by(|a, b| a.name.cmp(&b.name));
         let follows = records.into_iter().map(|record| listed(sight, record)).collect();
-        Ok(Response::new(wire::ListFollowsReply { follows }))
+        let mut seen = Vec::from_iter(state.transients().filter(|own| sight.sees_stack(Some(&own.name))));
+        seen.sort_by(|a, b| a.name.cmp(&b.name));
+        let transients = seen.into_iter().map(Into::into).collect();
+        Ok(Response::new(wire::ListFollowsReply { follows, transients }))
+    }
+
+    async fn claim_stack(
+        &self,
+        request: Request<wire::ClaimStackRequest>,
+    ) -> RpcResult<wire::ClaimStackReply> {
+        let name = request.get_ref().stack.clone();
+        let origin = RequestOrigin::of(&request)
+            .without_id()
+            .naming(Kind::Stack, [&name]);
+        let (request, rights) = (request.into_inner(), origin.rights.clone());
+        let written = self.0.write(origin, move |state, now, _| {
+            let parent = Some(request.parent.as_str()).filter(|parent| !parent.is_empty());
+            let after = Duration::from_nanos(request.expires_ns);
+            transients::claim(Sight::new(state, &rights), &request.stack, parent, after, now)
+        });
+        written.await?;
+        let state = self.0.require_cluster()?.log.read_latest().await?;
+        let own = state.transient(&name).ok_or_else(|| {
+            Status::failed_precondition(format!(
+                "stack {name} has expired already: choose a longer --expires"
+            ))
+        })?;
+        Ok(Response::new(wire::ClaimStackReply { birth: own.birth }))
     }
 
     async fn age_recipient(
         &self,
         request: Request<wire::AgeRecipientRequest>,
     ) -> RpcResult<wire::AgeRecipientReply> {
-        let (origin, stack) = (RequestOrigin::of(&request), request.into_inner().stack);
+        let origin = RequestOrigin::of(&request);
+        let wire::AgeRecipientRequest { stack, of_children } = request.into_inner();
         let (rights, name) = (origin.rights.clone(), stack.clone());
         // This write changes nothing. It checks the rights, and sends the call on if this manager is no longer the leader.
         let checked = self
@@ -187,7 +216,7 @@ impl Follows for FollowsRpc {
             .write(move |state, _, _| follow::keep_age_seed(state, &seed))
             .await?;
         let state = cluster.log.read_latest().await?;
-        let identity = age_keys::identity(&state, &stack)
+        let identity = age_keys::identity(&state, &stack, of_children)
             .ok_or_else(|| Status::unavailable("the key is not stored yet: try again"))?;
         Ok(Response::new(wire::AgeRecipientReply {
             recipient: age_keys::recipient(&identity),

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use manager_core::access::{self, ImageQuestion, Sight};
+use manager_core::access::{self, ImageQuestion, Sight, transients};
 use manager_core::{Action, Admitted, Kind, Refusal, RefusalKind, RequestId, State, admit, audit};
 use model::access::{Rights, Role};
 use model::audit::{Actor, AuditedObject};
@@ -30,6 +30,8 @@ pub const REQUEST: &str = "rswarm-request";
 pub(super) const NAMED_MAX: usize = 16;
 /// The call that creates one object.
 const CREATE: &str = "/rswarm.control.Control/Create";
+/// The call of a deploy, and of its later steps.
+const DEPLOY: &str = "/rswarm.control.Control/DeployStack";
 /// The calls that change a spec only by going back to an earlier one.
 const ROLLBACKS: [&str; 3] = [
     ROLLBACK_STACK,
@@ -108,6 +110,12 @@ impl RequestOrigin {
         }
     }
 
+    /// The part of `rights` with which the call writes. The deploy of a child has no role outside it.
+    pub(super) fn narrowed(&self, state: &State, rights: &Rights) -> Rights {
+        let stack = self.named.first().filter(|_| self.path == DEPLOY);
+        transients::rights_inside(state, rights, stack.map(|(_, name)| name.as_str()))
+    }
+
     /// Makes a decision for this user: completes its changes, and refuses those that the user may not make.
     pub(crate) fn decide(
         &self,
@@ -131,9 +139,14 @@ impl RequestOrigin {
         if rights.strongest() < Some(needs) {
             return Err(access::lacks_role(&rights, needs, None));
         }
-        let admitted = access::decide_as(state, &rights, needs, |state| {
+        let mut admitted = access::decide_as(state, &self.narrowed(state, &rights), needs, |state| {
             route_secrets::checked(state, decide(state)?)
         })?;
+        if self.path == CREATE {
+            admitted
+                .warnings
+                .extend(transients::creation_warning(state, &admitted.txn));
+        }
         access::follow::add_consequences(state, admitted, &self.actor, ROLLBACKS.contains(&self.path))
     }
 
@@ -264,7 +277,7 @@ impl Manager {
                 } = &mut *own;
                 let admitted =
                     user.decide(state, |state| volumes.reviewed(state, decide(state, now, ids)?))?;
-                if !user.rights.is_admin() {
+                if !user.narrowed(state, &user.rights).is_admin() {
                     let questions = images.questions(state, &admitted.txn)?;
                     *open = questions.difference(confirmed).cloned().collect();
                     if !open.is_empty() {

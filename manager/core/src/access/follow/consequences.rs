@@ -51,10 +51,13 @@ pub fn add_consequences(
             }
         } else if let Action::Put(Object::Stack(stack)) = action
             && let Some(follow) = state.follow(false, &stack.name)
+            && !follow.has_branches()
             && let Some(revision) = stack.history.last()
             && is_by_hand(false, &stack.name)
         {
-            if revision.is_removed {
+            if revision.is_removed && follow.parent.is_some() {
+                pause_removed(state, &mut more, follow.clone(), by);
+            } else if revision.is_removed {
                 end(state, &mut more, follow);
             } else if is_rollback {
                 pause(state, &mut more, follow.clone(), by);
@@ -68,6 +71,7 @@ pub fn add_consequences(
             && let Some((kind @ (Kind::Service | Kind::Stack), _)) = key.parts()
             && let Some(object) = state.object(*key)
             && let Some(follow) = state.follow(kind == Kind::Service, object.name())
+            && !follow.has_branches()
         {
             // A rollback can replace a service by a namesake.
             let is_namesake =
@@ -130,6 +134,14 @@ fn pause(state: &State, more: &mut Admitted, mut follow: Follow, by: &Actor) {
     follow.paused = format!("after a rollback by {:.128}", by.name);
     // A version without a time was rolled back. It stays in the record, so that no poll deploys it again.
     follow.deployed_at = None;
+    more.warnings.push(pause_notice(&follow));
+    put(state, more, follow);
+}
+
+/// The stack of a branch keeps its name and its volumes, and returns at the end of the pause.
+fn pause_removed(state: &State, more: &mut Admitted, mut follow: Follow, by: &Actor) {
+    follow.paused = format!("after its removal by {:.128}", by.name);
+    (follow.deployed, follow.specs, follow.deployed_at) = (String::new(), String::new(), None);
     more.warnings.push(pause_notice(&follow));
     put(state, more, follow);
 }

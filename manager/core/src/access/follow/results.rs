@@ -4,7 +4,7 @@ use model::Timestamp;
 use model::object::{FOLLOW_ATTEMPTS_MAX, Follow, FollowFailure, FollowReport, Key, Object, Service};
 use model::spec::ImageRef;
 
-use super::{SETTINGS_MAX, current, has_same_options, put, service_named, tries_again};
+use super::{SETTINGS_MAX, branches, current, has_same_options, put, rights_of, service_named, tries_again};
 use crate::admit::{self, Admitted, Refusal, RefusalKind};
 use crate::images::architectures::only_architecture;
 use crate::state::migrations::{has_unfinished_run, interrupted_by};
@@ -20,6 +20,7 @@ const WARNINGS_MAX: usize = 20;
 fn still(state: &State, seen: &Follow) -> Option<Follow> {
     current(state, seen.is_service(), &seen.name).filter(|now| {
         now.paused.is_empty()
+            && now.birth == seen.birth
             && (&now.repository, &now.image, &now.owner) == (&seen.repository, &seen.image, &seen.owner)
             && (&now.deployed, now.deployed_at) == (&seen.deployed, seen.deployed_at)
     })
@@ -231,6 +232,15 @@ pub fn report(state: &State, seen: &Follow, report: &FollowReport) -> Admitted {
             if old.host_keys.is_empty() && keys.len() <= SETTINGS_MAX {
                 follow.host_keys.clone_from(keys);
             }
+        }
+        // An empty mirror must not end all stacks.
+        FollowReport::Branches(all) if all.is_empty() => {
+            follow.poll_error = "the repository has no branch at all: check its URL".into();
+        }
+        FollowReport::Branches(_) if rights_of(state, &old).is_err() => return admitted,
+        FollowReport::Branches(all) => {
+            follow.poll_error.clear();
+            admitted = branches::reconcile(state, &mut follow, all, seen.asked > old.answered);
         }
         FollowReport::Unchanged(version) => {
             follow.poll_error.clear();

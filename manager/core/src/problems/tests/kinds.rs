@@ -339,6 +339,11 @@ fn provoke(w: &mut Watch, kind: K) {
             let follow = Follow { name: "web".into(), poll_error: "no answer".into(), ..Follow::default() };
             record(w, AccessEntry::Follow(Box::new(follow)));
         }
+        K::StackNotRemoved => {
+            let life = model::object::TransientLife::Branch("try/a".into());
+            let record = w.state.ending_record(&model::object::Transient { name: "pre-a".into(), parent: None, birth: 1, life, ending: None });
+            w.put(record);
+        }
         K::PortTaken => taken_port(w),
         K::PortClosed => {
             w.service(1, "shop", publish);

@@ -254,6 +254,7 @@ pub fn rehome_volume(state: &State, name: &str, node: Option<&str>) -> Result<Ad
         home,
         role: home.map_or(VolumeRole::Reset, |_| VolumeRole::Adopt),
         may_have_data: home.is_some(),
+        made_by: if home.is_some() { 0 } else { next.made_by },
         ..next
     })));
     // A waiting task that gets a node meanwhile would use the former contents.

@@ -46,6 +46,7 @@ pub fn reassign_volume(state: &State, name: &str, owner: &str) -> Result<Admitte
     scratch.put(Object::Volume(Arc::new(Volume {
         owner: Some(owner),
         is_reassigned: true,
+        made_by: 0,
         ..(**known).clone()
     })));
     Ok(Admitted {

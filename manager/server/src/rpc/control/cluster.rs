@@ -348,12 +348,19 @@ impl ControlRpc {
         let expected = super::expected(request.version);
         let sessions = self.manager.require_cluster()?.dispatcher.sessions.clone();
         let (admit::Admitted { mut warnings, .. }, version) = self
-            .write(id, move |state, _, _| {
+            .write(id, move |state, now, _| {
                 changes.level = level.map(|level| match level {
                     0 => admit::level::newest(state),
                     level => Level::new(level),
                 });
                 let mut admitted = admit::update_cluster(state, expected, &changes)?;
+                // The deadlines are those of the backup, which lacks the later deploys.
+                for own in state
+                    .transients()
+                    .filter(|_| changes.successor && state.is_drill())
+                {
+                    manager_core::access::transients::renew(state, &mut admitted, &own.name, now);
+                }
                 if changes.floating_address.as_ref().is_some_and(String::is_empty) {
                     let warning = manager_core::network::floating::removal_warning(state, |node| {
                         sessions.connected(node).is_some()

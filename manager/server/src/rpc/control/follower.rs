@@ -26,7 +26,7 @@ use super::{ControlRpc, RequestOrigin};
 use crate::age_keys;
 use crate::node::Manager;
 use crate::raft::LogEvent;
-use crate::rpc::registries::stored_login;
+use crate::rpc::registries::{CONFIRM_LIMIT, stored_login};
 use crate::rpc::status::refused;
 use crate::rpc::writes::Decision;
 
@@ -44,8 +44,10 @@ pub struct FollowCredentials {
     /// The private X25519 key of the stack; absent: nobody has asked for a recipient, so no file is encrypted for it.
     pub age_identity: Option<[u8; 32]>,
     /// Whether the server may have a loopback, link-local or other address of the host. The caller checks the resolved addresses.
+    pub may_fetch_from_host: bool,
+    /// The same for the addresses that the files name, as in a build. A child does not get this from its parent's owner.
     pub may_reach_host: bool,
-    /// Whether the owner is an administrator, as builds require.
+    /// Whether the owner is an administrator, as builds require. A child also needs `--build`.
     pub may_build: bool,
 }
 
@@ -116,10 +118,10 @@ impl Follower {
         }
     }
 
-    /// Returns a future that ends when a webhook has come for a stack after this call.
+    /// Returns a future that ends when a webhook has come for a stack, or for its parent, after this call.
     pub fn next_push(&self, record: &Follow) -> impl Future<Output = ()> + Send + use<> {
         let mut pushes = self.0.shared.pushes.subscribe();
-        let stack = (!record.is_service()).then(|| record.name.clone());
+        let stack = (!record.is_service()).then(|| record.parent.as_ref().unwrap_or(&record.name).clone());
         async move { while pushes.recv().await.is_ok_and(|name| Some(name) != stack) {} }
     }
 
@@ -141,6 +143,8 @@ impl Follower {
             .as_ref()
             .map_or("", |repository| &repository.secret);
         let address = seen.owner.address.unwrap_or(Ipv4Addr::LOCALHOST.into());
+        let parent = seen.parent.as_deref();
+        let wants_builds = parent.is_none() || seen.repository.as_ref().is_some_and(|own| own.build);
         Ok(FollowCredentials {
             user: match seen.owner.token {
                 Some(token) => User::Author { token, address },
@@ -149,9 +153,12 @@ impl Follower {
                     address,
                 },
             },
-            login: follow::secret(sight, &seen.name, secret).map_err(|refusal| refused(&refusal))?,
-            age_identity: age_keys::identity(&state, &seen.name).filter(|_| !seen.is_service()),
-            may_build: rights.is_admin(),
+            login: follow::secret(sight, parent.unwrap_or(&seen.name), secret)
+                .map_err(|refusal| refused(&refusal))?,
+            age_identity: age_keys::identity(&state, parent.unwrap_or(&seen.name), parent.is_some())
+                .filter(|_| !seen.is_service()),
+            may_build: rights.is_admin() && wants_builds,
+            may_fetch_from_host: follow::may_reach_host(sight, parent.or(seen.stack.as_deref())),
             may_reach_host: follow::may_reach_host(sight, seen.stack.as_deref()),
         })
     }
@@ -165,6 +172,24 @@ impl Follower {
         let rights = rights_of(&state, seen)?;
         let login = follow::registry_login(Sight::new(&state, &rights), seen, image);
         login.map_or(Ok(None), |(name, data)| stored_login(&name, &data, image))
+    }
+
+    /// Checks that a build may read an image. Only the builds of children have such a limit.
+    ///
+    /// # Errors
+    /// The stack could not run the image, or its registry does not answer.
+    pub async fn check_base(&self, seen: &Follow, image: &str) -> Result<(), Status> {
+        if seen.parent.is_none() {
+            return Ok(());
+        }
+        let cluster = self.0.require_cluster()?;
+        let asked = cluster.dispatcher.images.questions_for_base(&seen.name, image);
+        let open = Vec::from_iter(asked.map_err(|refusal| refused(&refusal))?);
+        let denied = self
+            .0
+            .denied_image(&open, tokio::time::Instant::now() + CONFIRM_LIMIT)
+            .await?;
+        denied.map_or(Ok(()), |refusal| Err(refused(&refusal)))
     }
 
     /// Whether this node leads its cluster.
@@ -312,6 +337,7 @@ fn complete(state: &State, seen: &Follow, request: &mut DeployStackRequest) -> R
     let takes_over = seen.takes_over();
     stack.changes_origin = takes_over;
     stack.starts_empty = seen.starts_empty();
+    request.birth = seen.birth;
     request.change_reading = is_new || takes_over;
     request.is_atomic = seen.repository.as_ref().is_some_and(|own| own.is_atomic);
     Ok(())

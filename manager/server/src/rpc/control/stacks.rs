@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use manager_core::access::{self, Sight};
+use manager_core::access::{self, Sight, transients};
 use manager_core::admit::{self, Pinning, ResolveImage, StackVerdict};
 use manager_core::{Admitted, Change, Refusal, State, deploys, preview, stacks};
 use model::access::{Rights, Role};
@@ -70,11 +70,22 @@ impl ControlRpc {
         request: wire::DeployStackRequest,
         origin: &RequestOrigin,
     ) -> Result<Decision, Status> {
-        self.decide_deploy(
-            request,
-            origin,
-            origin.client_level >= Some(model::Level::DEPLOY_STEPS),
-        )
+        let (stack, birth, rights) = (request.stack.as_ref(), request.birth, origin.rights.clone());
+        let name = stack.map(|stack| stack.namespace.clone()).unwrap_or_default();
+        // The console edits the files of the stack that it shows.
+        let is_edit = stack
+            .and_then(|stack| stack.source.as_ref())
+            .is_some_and(|source| source.is_edited);
+        let takes_steps = origin.client_level >= Some(model::Level::DEPLOY_STEPS);
+        let mut deploy = self.decide_deploy(request, origin, takes_steps)?;
+        Ok(Box::new(move |state, now, ids| {
+            Sight::new(state, &rights).require(Role::Deploy, Some(&name))?;
+            let edited = state.transient(&name).filter(|_| is_edit);
+            transients::check_birth(state, &name, edited.map_or(birth, |own| own.birth))?;
+            let mut admitted = deploy(state, now, ids)?;
+            transients::renew(state, &mut admitted, &name, now);
+            Ok(admitted)
+        }))
     }
 
     fn decide_deploy(
@@ -138,6 +149,7 @@ impl ControlRpc {
                     .any(|name| request.built.contains(name));
                 warnings.extend(pinning.apply(state, spec).filter(|_| !is_built));
             }
+            warnings.extend(transients::deploy_warnings(state, &wanted));
             access::confine_stack(state, &rights, &mut wanted)?;
             if takes_steps && admit::steps::are_needed(state, &wanted) {
                 let whole = deploy(state, wanted.clone(), request.prune, now, ids);

@@ -32,7 +32,12 @@ pub(super) fn begin(
         )));
     }
     let whole = route_secrets::checked(state, whole)?;
-    access::check_write(state, &whole.txn, &origin.rights, Role::Deploy)?;
+    access::check_write(
+        state,
+        &whole.txn,
+        &origin.narrowed(state, &origin.rights),
+        Role::Deploy,
+    )?;
     follow::add_consequences(state, whole.clone(), &origin.actor, false)?;
     let commit = request.source.as_ref().and_then(|source| source.commit());
     if let Some((record, commit)) = state.follow(false, name).zip(commit) {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use manager_core::{Refusal, State, access};
 use model::AccessId;
-use model::access::Rights;
+use model::access::{Grant, Rights};
 use model::object::TokenDigest;
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -89,13 +89,28 @@ impl OpenStream {
 
     fn check(&self, state: &State) -> Result<(), Status> {
         let now = self.bearer.rights(state).map_err(|refusal| refused(&refusal))?;
-        match (self.rights.0.iter()).find(|grant| !now.has(grant.role, grant.stack.as_deref())) {
+        match (self.rights.0.iter()).find(|grant| {
+            !now.has(grant.role, grant.stack.as_deref()) && !is_of_ended_child(state, &now, grant)
+        }) {
             Some(lost) => Err(Status::permission_denied(format!(
                 "E_ROLE: your token has lost the role {lost}: run the command again"
             ))),
             None => Ok(()),
         }
     }
+}
+
+/// Whether a grant came from a role in a parent, and opens nothing any more. The end of one branch must not cut all streams of a team.
+fn is_of_ended_child(state: &State, rights: &Rights, lost: &Grant) -> bool {
+    let name = lost.stack.as_deref().unwrap_or_default();
+    let mut kept = rights
+        .0
+        .iter()
+        .filter(|grant| grant.role >= lost.role)
+        .filter_map(|grant| grant.stack.as_deref());
+    kept.any(|parent| access::transients::is_named_after(name, parent))
+        && state.stack(name).is_none()
+        && state.stack_objects(name).next().is_none()
 }
 
 impl TokenWatch {

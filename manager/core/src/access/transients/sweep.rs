@@ -1,0 +1,90 @@
+//! Removes what an ended stack has made, as far as nothing else uses it. The record goes last, so each leader continues the work.
+
+use std::sync::Arc;
+
+use model::Timestamp;
+use model::object::{AccessEntry, Key, NodeState, Object, Task, Transient, Volume};
+use model::spec::NODE_VOLUMES_MAX;
+
+use super::named_objects;
+use crate::access::neighbours::owner_of;
+use crate::admit::Admitted;
+use crate::state::{Scratch, State, follow_id, receiver_id, transient_id, user_of_object, volumes};
+use crate::volumes::admission::protection::check_secret_removal;
+use crate::volumes::replication::{VolumeReports, record_of_removal};
+
+/// The next step in the removal of one stack; empty if none is due. A drill has the deadlines of its backup, so it removes nothing.
+pub fn sweep(state: &State, reports: &VolumeReports, now: Timestamp) -> Admitted {
+    let is_due = |own: &&Transient| own.ending.is_some() || own.expiry().is_some_and(|(_, at)| at <= now);
+    let due = state.transients().filter(|_| !state.is_drill()).filter(is_due);
+    due.map(|own| step(state, reports, own))
+        .find(|step| !step.txn.is_empty())
+        .unwrap_or_default()
+}
+
+fn step(state: &State, reports: &VolumeReports, own: &Transient) -> Admitted {
+    let (mut scratch, stack) = (Scratch::new(state), Some(own.name.as_str()));
+    scratch.put(state.ending_record(own));
+    // With the history go the open steps of a deploy, and the removals below make no revision.
+    scratch.delete(Key::Stack(state.stack_or_new(&own.name).id));
+    for follow in state.follows().filter(|follow| follow.stack.as_deref() == stack) {
+        scratch.delete(Key::Access(follow_id(follow.is_service(), &follow.name)));
+    }
+    let mut is_done = true;
+    for object in named_objects(state).filter(|object| owner_of(object) == stack) {
+        if matches!(object, Object::Service(_)) || !is_needed(&scratch, &object) {
+            scratch.delete(object.key());
+        } else {
+            is_done = false;
+        }
+    }
+    for volume in state.volumes().filter(|volume| volume.made_by == own.birth) {
+        if is_busy(&scratch, volume) {
+            is_done = false;
+            continue;
+        }
+        if let Some(record) = record_of_removal(state, reports, volume) {
+            scratch.put(Object::Volume(Arc::new(record)));
+        }
+        scratch.delete(Key::Volume(volume.id));
+    }
+    if is_done {
+        forget(state, &mut scratch, own);
+    }
+    Admitted::new(scratch, Vec::new())
+}
+
+fn is_needed(state: &State, object: &Object) -> bool {
+    user_of_object(state, object.key()).is_some()
+        || check_secret_removal(state, object.key()).is_err()
+        || (matches!(object, Object::Secret(_)) && state.is_secret_of_follow(object.name()))
+}
+
+/// Whether the removal of a volume must wait. A node that is down stops its tasks and deletes the files when it returns.
+fn is_busy(state: &State, volume: &Volume) -> bool {
+    let holds = |task: &Arc<Task>| {
+        let node = task.node.and_then(|id| state.node(id));
+        state.service(task.service).is_some() || node.is_some_and(|node| node.status.state != NodeState::Down)
+    };
+    volume.upkeep.handover.is_some()
+        || volumes::services_with(state, &volume.name).next().is_some()
+        || volumes::tasks_with(state, &volume.name).any(holds)
+        || state.removed_volumes().count() >= NODE_VOLUMES_MAX
+}
+
+/// Frees the name. The policy and the receivers of a stack without a parent may be older than it, so they stay.
+fn forget(state: &State, scratch: &mut Scratch, own: &Transient) {
+    scratch.delete(Key::Access(transient_id(&own.name)));
+    let Some(parent) = &own.parent else { return };
+    for receiver in state.receivers().filter(|r| r.stack.as_ref() == Some(&own.name)) {
+        scratch.delete(Key::Access(receiver_id(&receiver.name)));
+    }
+    // The branch has returned meanwhile, and the next poll may be days away.
+    if let Some((old, branch)) = state.follow(false, parent).zip(own.branch())
+        && old.skipped.contains_key(branch)
+    {
+        let mut follow = old.clone();
+        follow.asked += 1;
+        scratch.put(state.access_with(follow_id(false, parent), AccessEntry::Follow(Box::new(follow))));
+    }
+}

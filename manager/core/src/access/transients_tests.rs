@@ -1,0 +1,339 @@
+//! Stacks of branches, and stacks that expire: their names, their limits and their end.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use model::Level;
+use model::access::{Rights, Role};
+use model::audit::Actor;
+use model::object::{Follow, FollowReport, FollowedRepository, Key, NodeState};
+use model::policy::PolicySetting as S;
+use model::spec::{Mount, MountKind, Route, STACK_LABEL, ServiceMode, StackSpec};
+
+use super::check_write_tests::{bind, cluster, pairs, says, stack, volume};
+use super::follow::{self, FollowOrder};
+use super::{Sight, transients};
+use crate::admit;
+use crate::orchestrate::tests::{Sim, joined};
+use crate::state::Kind;
+
+fn declared(stack: &str, name: &str) -> Mount {
+    let mut mount = volume(name);
+    if let MountKind::Volume { labels, .. } = &mut mount.kind {
+        *labels = pairs(&[(STACK_LABEL, stack)]);
+    }
+    mount
+}
+
+/// A stack whose two replicas share a volume that it declares.
+fn files(name: &str) -> StackSpec {
+    let mut all = stack(name);
+    all.services[0].mode = ServiceMode::Replicated { replicas: 2 };
+    all.services[0].task.container.mounts = vec![declared(name, &format!("{name}_data"))];
+    all
+}
+
+fn claims(sim: &mut Sim, grant: &str, name: &str, parent: Option<&str>) -> String {
+    let rights = Rights(vec![grant.parse().unwrap()]);
+    sim.ask_as(grant, Role::Deploy, |state, now, _| {
+        transients::claim(
+            Sight::new(state, &rights),
+            name,
+            parent,
+            Duration::from_secs(20),
+            now,
+        )
+    })
+}
+
+fn follows(sim: &mut Sim, name: &str, pattern: &str) -> String {
+    let repository = FollowedRepository {
+        url: "https://git.test/shop".into(),
+        branches: pattern.into(),
+        ..FollowedRepository::default()
+    };
+    let wanted = Follow {
+        name: name.into(),
+        repository: Some(repository),
+        interval: Duration::from_secs(60),
+        ..Follow::default()
+    };
+    sim.ask_as("admin", Role::Deploy, |state, _, _| {
+        follow::follow_stack(
+            Sight::new(state, &Rights::everywhere(Role::Admin)),
+            wanted.clone(),
+        )
+    })
+}
+
+fn steers(sim: &mut Sim, name: &str, order: FollowOrder) -> String {
+    sim.ask_as("admin", Role::Operate, |state, _, _| {
+        follow::steer(
+            Sight::new(state, &Rights::everywhere(Role::Admin)),
+            (false, name),
+            order,
+            &Actor::default(),
+        )
+    })
+}
+
+fn record(sim: &Sim, name: &str) -> Follow {
+    sim.state.follow(false, name).unwrap().clone()
+}
+
+/// Reports the branches of `pre`, and returns the stacks that live on.
+fn lists(sim: &mut Sim, branches: &str) -> Vec<String> {
+    let list = FollowReport::Branches(branches.split_whitespace().map(str::to_owned).collect());
+    let txn = follow::report(&sim.state, &record(sim, "pre"), &list).txn;
+    sim.commit(txn);
+    assert!(
+        follow::report(&sim.state, &record(sim, "pre"), &list)
+            .txn
+            .is_empty()
+    );
+    let living = sim.state.transients().filter(|own| own.ending.is_none());
+    Vec::from_iter(BTreeSet::from_iter(living.map(|own| own.name.clone())))
+}
+
+fn passes(sim: &mut Sim, seconds: u64) {
+    for _ in 0..seconds {
+        for steps in 0..=100 {
+            let txn = transients::sweep(&sim.state, &sim.reports, sim.now).txn;
+            if txn.is_empty() {
+                break;
+            }
+            assert!(steps < 100, "the sweep never rests");
+            sim.commit(txn);
+        }
+        sim.run(1);
+    }
+}
+
+fn with_parent() -> Sim {
+    let mut sim = cluster();
+    assert_eq!(follows(&mut sim, "pre", "try/*"), "");
+    sim
+}
+
+#[test]
+fn each_branch_gets_another_name_that_fits_a_host_name() {
+    let parts = [
+        "a-b",
+        "a/b",
+        "a_b",
+        "A-b",
+        "a-b-",
+        "",
+        "ä",
+        &"x".repeat(90),
+        &"x".repeat(91),
+    ];
+    let names = BTreeSet::from_iter(parts.map(|part| transients::child_name("pre", part)));
+    assert!(names.len() == parts.len() && names.contains("pre-a-b"));
+    let mut sim = cluster();
+    for name in names {
+        assert_eq!(claims(&mut sim, "deploy:pre", &name, Some("pre")), "");
+    }
+}
+
+#[test]
+fn only_a_free_name_can_expire_and_only_a_deploy_that_knows_it_gets_in() {
+    let mut sim = cluster();
+    sim.allow("pre-next", vec![S::Route.with("next.test")]);
+    assert_eq!(sim.deploy_as("admin", &files("pre-live")), "");
+    assert_eq!(claims(&mut sim, "deploy:pre", "pre-a", Some("pre")), "");
+    for (grant, name, parent, wanted) in [
+        ("admin", "blog", None, "not available"),
+        ("admin", "shop", None, "not available"),
+        ("admin", "a_b", None, "lower-case"),
+        ("admin", "pre-a", None, "--parent pre"),
+        ("admin", "pre-a-b", Some("pre-a"), "cannot be the parent"),
+        ("deploy:blog", "blog-a", Some("blog"), "cannot be the parent"),
+        ("deploy:blog", "pre-b", Some("pre"), "E_ROLE"),
+        ("deploy:pre", "other", Some("pre"), "begins with pre-"),
+        (
+            "deploy:pre",
+            "pre-live",
+            Some("pre"),
+            "name pre-live is not available",
+        ),
+        ("deploy:pre", "pre-next", Some("pre"), "not available"),
+    ] {
+        says(claims(&mut sim, grant, name, parent), wanted);
+    }
+    let birth = sim.state.transient("pre-a").unwrap().birth;
+    let deploys = [("pre-a", birth), ("pre-a", 0), ("blog", 0), ("gone", birth)];
+    assert_eq!(
+        deploys.map(|(name, birth)| transients::check_birth(&sim.state, name, birth).is_ok()),
+        [true, false, true, false]
+    );
+    says(sim.deploy_as("admin", &files("pre")), "is the parent");
+    says(sim.deploy_as("admin", &files("pre-a_db")), "not available");
+    sim.write_at(Level::new(7));
+    says(claims(&mut sim, "admin", "new", None), "E_LEVEL");
+    says(follows(&mut sim, "new", "*"), "E_LEVEL");
+}
+
+#[test]
+fn the_child_of_an_administrator_stays_inside_its_name() {
+    let mut sim = with_parent();
+    lists(&mut sim, "try/a try/b");
+    for mount in [bind("/etc", true), volume("blog_data"), volume("pre-b_data")] {
+        let mut own = files("pre-a");
+        own.services[0].task.container.mounts = vec![mount];
+        says(sim.deploy_as("admin", &own), "rswarm policy allow pre --");
+    }
+    sim.allow("pre", vec![S::Everything.with("")]);
+    for (host, is_own) in [
+        ("www.test", false),
+        ("pre-b.test", false),
+        ("pre-a.pre-b.test", false),
+        ("pre-c.pre-a.test", false),
+        ("api.pre-a.test", true),
+    ] {
+        let mut own = files("pre-a");
+        own.services[0].routes = vec![Route {
+            host: host.into(),
+            port: 80,
+            ..Route::default()
+        }];
+        let said = sim.deploy_as("admin", &own);
+        assert_eq!(
+            (said.is_empty(), said.contains("may not serve")),
+            (is_own, !is_own),
+            "{host}: {said}"
+        );
+    }
+    let mut global = files("pre-b");
+    global.services[0].mode = ServiceMode::Global;
+    says(sim.deploy_as("admin", &global), "could not be deleted");
+}
+
+#[test]
+fn only_a_complete_list_or_a_purge_ends_the_stack_of_a_branch() {
+    let mut sim = with_parent();
+    assert_eq!(sim.deploy_as("admin", &files("pre-live")), "");
+    assert_eq!(claims(&mut sim, "admin", "pre-7", Some("pre")), "");
+    assert_eq!(
+        lists(&mut sim, "main try/7 try/a try/b try/live"),
+        ["pre-7", "pre-a", "pre-b"]
+    );
+    assert_eq!(
+        Vec::from_iter(record(&sim, "pre").skipped.into_keys()),
+        ["try/7", "try/live"]
+    );
+    assert_eq!(lists(&mut sim, "").len(), 3);
+    says(follows(&mut sim, "pre", "tyr/*"), "--purge");
+    says(follows(&mut sim, "pre-a", ""), "ends by itself");
+    says(steers(&mut sim, "pre", FollowOrder::End), "--purge");
+    for (name, order, wanted) in [
+        ("pre-a", FollowOrder::Pause, [true, false]),
+        ("pre", FollowOrder::Pause, [true, true]),
+        ("pre", FollowOrder::Resume, [true, false]),
+    ] {
+        assert_eq!(steers(&mut sim, name, order), "");
+        assert_eq!(
+            ["pre-a", "pre-b"].map(|child| !record(&sim, child).paused.is_empty()),
+            wanted
+        );
+    }
+    assert_eq!(lists(&mut sim, "try/b"), ["pre-7", "pre-b"]);
+    assert_eq!(steers(&mut sim, "pre", FollowOrder::Purge), "");
+    passes(&mut sim, 1);
+    assert_eq!(
+        (sim.state.transients().count(), sim.state.follows().count()),
+        (1, 0)
+    );
+}
+
+#[test]
+fn a_removed_child_keeps_its_data_until_a_purge_and_then_starts_afresh() {
+    let mut sim = with_parent();
+    lists(&mut sim, "try/a");
+    let first = record(&sim, "pre-a");
+    assert_eq!(sim.deploy_as("admin", &files("pre-a")), "");
+    passes(&mut sim, 3);
+    for purge in [false, true] {
+        let removed = admit::take_down_stacks(&sim.state, &["pre-a".into()], purge, &[]).unwrap();
+        let whole = follow::add_consequences(&sim.state, removed, &Actor::default(), false);
+        sim.admit(whole);
+        passes(&mut sim, 5);
+        let is_paused = sim
+            .state
+            .follow(false, "pre-a")
+            .is_some_and(|own| !own.paused.is_empty());
+        assert_eq!([is_paused, sim.state.volume("pre-a_data").is_some()], [!purge; 2]);
+    }
+    assert_eq!(lists(&mut sim, "try/a"), ["pre-a"]);
+    assert!(
+        follow::rights_of(&sim.state, &first).is_err(),
+        "a poll for the earlier stack"
+    );
+}
+
+#[test]
+fn an_expired_stack_leaves_what_it_has_not_made_and_what_others_use() {
+    let mut sim = cluster();
+    assert_eq!(claims(&mut sim, "admin", "pr", None), "");
+    let (mut own, mut other) = (files("pr"), stack("other"));
+    own.services[0].mode = ServiceMode::Replicated { replicas: 1 };
+    for (mount, target) in [
+        (volume("pr_external"), "/a"),
+        (declared("pr", "fixed"), "/b"),
+        (declared("pr", "pr_lent"), "/c"),
+    ] {
+        own.services[0].task.container.mounts.push(Mount {
+            target: target.into(),
+            ..mount
+        });
+    }
+    other.services[0].task.container.mounts = vec![volume("pr_lent")];
+    other.services[0].task.networks.push(joined("pr_net"));
+    for wanted in [&own, &other] {
+        assert_eq!(sim.deploy_as("admin", wanted), "");
+        passes(&mut sim, 5);
+    }
+    assert!(sim.state.volume("pr_data").is_some());
+    passes(&mut sim, 20);
+    let left = Vec::from_iter(sim.state.stack_objects("pr").map(|own| own.name().to_owned()));
+    assert_eq!(left, ["pr_net"]);
+    says(sim.deploy_as("admin", &stack("pr")), "being removed");
+    let removed = admit::purge_stacks(&sim.state, &["other".into()]);
+    sim.admit(removed);
+    passes(&mut sim, 5);
+    assert!(sim.state.transient("pr").is_none() && sim.state.named(Kind::Network, "pr_net").is_none());
+    let stay = ["pr_data", "pr_external", "fixed", "pr_lent"].map(|name| sim.state.volume(name).is_some());
+    assert_eq!(stay, [false, true, true, true]);
+}
+
+#[test]
+fn a_hundred_branches_leave_nothing_although_a_node_is_down() {
+    let mut sim = with_parent();
+    passes(&mut sim, 3);
+    let keys = |sim: &Sim| {
+        let all = sim.state.objects().map(|object| object.key());
+        let others = all.filter(|key| !matches!(key, Key::Task(_) | Key::Volume(_)));
+        BTreeSet::from_iter(others.chain(sim.state.volumes().map(|own| Key::Volume(own.id))))
+    };
+    let before = keys(&sim);
+    for round in 0..10 {
+        let branches = Vec::from_iter((0..11).map(|n| format!("try/{round}-{n}")));
+        let names = lists(&mut sim, &branches.join(" "));
+        assert_eq!((names.len(), record(&sim, "pre").skipped.len()), (10, 1));
+        for name in &names {
+            assert_eq!(sim.deploy_as("admin", &files(name)), "");
+        }
+        passes(&mut sim, 5);
+        assert_eq!(
+            sim.state
+                .volumes()
+                .filter(|own| own.made_by != 0 && own.home.is_some())
+                .count(),
+            10
+        );
+    }
+    sim.node_seen(1, NodeState::Down);
+    lists(&mut sim, "main");
+    passes(&mut sim, 5);
+    assert_eq!(keys(&sim), before);
+}

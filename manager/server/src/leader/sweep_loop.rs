@@ -1,0 +1,53 @@
+//! Removes the stacks that have expired or lost their branch. Without transient stacks, it does no work.
+
+use std::sync::Arc;
+
+use manager_core::access::transients::sweep;
+use manager_core::audit;
+use model::audit::Actor;
+use model::object::Object;
+use tokio::time::sleep;
+
+use super::deploy_loop::TICK;
+use super::write_queue::WriteQueue;
+use crate::clock::wall_clock;
+use crate::dispatcher::{ClusterVolumes, while_leading};
+
+/// The call whose audit record each step has.
+const REMOVE: &str = "/rswarm.control.Control/RemoveStacks";
+
+/// Sweeps whenever this manager is the leader. Returns when the Raft log has stopped.
+pub(crate) async fn run(writer: Arc<WriteQueue>, volumes: Arc<ClusterVolumes>) {
+    while_leading(&writer.log, |_| (), || lead(&writer, &volumes)).await;
+}
+
+async fn lead(writer: &WriteQueue, volumes: &Arc<ClusterVolumes>) {
+    loop {
+        let (state, changes) = writer.log.read_and_subscribe();
+        let (now, pause) = (writer.log.now(), state.transients().next().map(|_| TICK));
+        let is_idle = sweep(&state, &volumes.reports(), now).txn.is_empty();
+        drop(state);
+        if is_idle {
+            let matters = |object: &Object| matches!(object, Object::Access(record) if record.entry.transient().is_some());
+            changes.wait_for(pause, matters).await;
+            continue;
+        }
+        let volumes = volumes.clone();
+        let written = writer.write(move |state, now, _| {
+            let mut step = sweep(state, &volumes.reports(), now);
+            let leader = Actor {
+                name: "leader".into(),
+                ..Actor::default()
+            };
+            let record = audit::record(state, &step.txn, &leader, REMOVE, wall_clock());
+            step.txn.actions.extend(record);
+            Ok(step)
+        });
+        if let Err(error) = written.await {
+            tracing::debug!(%error, "an ended stack is removed later");
+            sleep(TICK).await;
+        } else {
+            crash::point("sweep.after_step");
+        }
+    }
+}
