@@ -51,7 +51,7 @@ pub(super) fn check(before: &State, txn: &Txn) -> Result<(), Refusal> {
             !old.spec.task.own_users || leaving.is_some_and(|spec| spec.task == new.spec.task)
         });
         if !had_host_users && !may_be_taken_back(before, new) {
-            let stack = stack.unwrap_or(NO_STACK);
+            let stack = before.family(stack).unwrap_or(NO_STACK);
             return Err(Refusal::new(
                 RefusalKind::Policy,
                 format!(

@@ -8,7 +8,7 @@ use model::access::{Rights, Role};
 use model::audit::Actor;
 use model::object::{Follow, FollowReport, FollowedRepository, Key, NodeState};
 use model::policy::PolicySetting as S;
-use model::spec::{Mount, MountKind, Route, STACK_LABEL, ServiceMode, StackSpec};
+use model::spec::{Mount, MountKind, Route, STACK_LABEL, SecretSpec, ServiceMode, StackSpec};
 
 use super::check_write_tests::{bind, cluster, pairs, says, stack, volume};
 use super::follow::{self, FollowOrder};
@@ -207,6 +207,35 @@ fn the_child_of_an_administrator_stays_inside_its_name() {
     let mut global = files("pre-b");
     global.services[0].mode = ServiceMode::Global;
     says(sim.deploy_as("admin", &global), "could not be deleted");
+}
+
+#[test]
+fn children_share_the_login_and_the_limit_of_their_parent() {
+    let mut sim = with_parent();
+    let login = SecretSpec {
+        name: "pre_registry-login.company.test".into(),
+        data: b"pre".into(),
+        ..SecretSpec::default()
+    };
+    let stored = admit::create_file(&sim.state, login, sim.now, &mut sim.ids);
+    sim.admit(stored);
+    for name in lists(&mut sim, "try/a try/b") {
+        let mut own = files(&name);
+        own.services[0].task.container.image = "company.test/shop:1".into();
+        own.services[0].task.placement.constraints = vec!["node.hostname==n1".into()];
+        assert_eq!(sim.deploy_as("admin", &own), "");
+    }
+    passes(&mut sim, 3);
+    let sent = crate::assignments::for_node(&sim.state, model::NodeId(1)).secrets;
+    let logins = sent.values().filter(|own| own.spec.data == b"pre");
+    assert_eq!(
+        BTreeSet::from_iter(logins.map(|own| own.spec.name.as_str())),
+        BTreeSet::from([
+            "pre-a_registry-login.company.test",
+            "pre-b_registry-login.company.test"
+        ])
+    );
+    says(sim.scale_as("admin", "pre-a_web", 99), "--tasks 101");
 }
 
 #[test]

@@ -26,14 +26,14 @@ const DURATION_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
 const SILENCES_MAX: usize = 100;
 
 /// Whether a receiver hears about the object of a silence.
-fn concerns(silence: &Silence, receiver: &Receiver) -> bool {
-    receiver.stack.is_none() || receiver.stack == silence.stack || silence.kind == SilencedKind::Node
+fn concerns(state: &State, silence: &Silence, receiver: &Receiver) -> bool {
+    state.is_in_scope(receiver, silence.stack.as_deref()) || silence.kind == SilencedKind::Node
 }
 
 /// Whether a silence applies to a receiver. A team mutes no receiver of an administrator.
 fn mutes(state: &State, silence: &Silence, receiver: &Receiver) -> bool {
     receiver.heartbeat.is_none()
-        && concerns(silence, receiver)
+        && concerns(state, silence, receiver)
         && lasting::of_receiver(state, receiver)
             .is_some_and(|rights| silence.is_of_admin || !rights.is_admin())
 }
@@ -64,6 +64,8 @@ pub struct MutedReceiver<'a> {
     pub receiver: &'a Receiver,
     /// At least one silence. None has ended.
     pub silences: Vec<&'a Silence>,
+    /// The children of the receiver's stack.
+    pub children: Vec<&'a str>,
 }
 
 /// The receivers that have silences, by their names.
@@ -73,7 +75,16 @@ pub fn muted(state: &State, now: Timestamp) -> BTreeMap<&str, MutedReceiver<'_>>
     for receiver in state.receivers() {
         let silences = Vec::from_iter(active.iter().copied().filter(|own| mutes(state, own, receiver)));
         if !silences.is_empty() {
-            all.insert(receiver.name.as_str(), MutedReceiver { receiver, silences });
+            let children = receiver.stack.iter().flat_map(|stack| state.children(stack));
+            let children = children.map(|own| own.name.as_str()).collect();
+            all.insert(
+                receiver.name.as_str(),
+                MutedReceiver {
+                    receiver,
+                    silences,
+                    children,
+                },
+            );
         }
     }
     all
@@ -95,8 +106,14 @@ impl MutedReceiver<'_> {
         };
         // A route stands for its services, which the problem names too.
         let scope = &self.receiver.stack;
-        let seen = (problem.affected.iter())
-            .filter(|object| object.kind != "route" && (scope.is_none() || *scope == object.stack));
+        let is_of_child = |object: &AffectedObject| {
+            self.children
+                .iter()
+                .any(|own| object.stack.as_deref() == Some(*own))
+        };
+        let seen = (problem.affected.iter()).filter(|object| {
+            object.kind != "route" && (scope.is_none() || *scope == object.stack || is_of_child(object))
+        });
         let of_cause = seen
             .clone()
             .map(end)
@@ -273,7 +290,9 @@ pub fn add(
 fn still_calling(sight: Sight<'_>, silence: &Silence) -> Result<Vec<String>, Refusal> {
     let state = sight.state;
     let (quiet, loud): (Vec<&Receiver>, Vec<&Receiver>) = (state.receivers())
-        .filter(|r| r.heartbeat.is_none() && concerns(silence, r) && lasting::of_receiver(state, r).is_some())
+        .filter(|r| {
+            r.heartbeat.is_none() && concerns(state, silence, r) && lasting::of_receiver(state, r).is_some()
+        })
         .partition(|r| mutes(state, silence, r));
     if quiet.is_empty() {
         let way_out = if silence.is_of_admin {

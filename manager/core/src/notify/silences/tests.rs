@@ -71,6 +71,7 @@ fn a_silence_hides_no_outage_of_another_object() {
         let own = MutedReceiver {
             receiver: &receiver,
             silences: silences.iter().collect(),
+            children: Vec::new(),
         };
         let kinds = [
             ProblemKind::NodeDown,
