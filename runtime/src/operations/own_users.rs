@@ -12,12 +12,13 @@ impl Runtime {
     ///
     /// # Errors
     /// One sentence that says what the host lacks.
-    pub fn check_own_users(&self) -> Result<(), String> {
-        std::thread::scope(|scope| {
+    pub fn check_own_users(&self) -> io::Result<()> {
+        let tried: Result<(), String> = std::thread::scope(|scope| {
             let thread = std::thread::Builder::new().spawn_scoped(scope, || mapped::probe(self.root()));
             let ended = thread.map_err(at("start a thread for the mounts"))?.join();
             ended.map_err(|_| "the thread for the mounts panicked".to_owned())?
-        })
+        });
+        tried.map_err(io::Error::other)
     }
 
     /// By how much the IDs of a container are higher on the host.
