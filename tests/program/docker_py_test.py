@@ -1502,6 +1502,12 @@ class Networks(Case):
         for reference in [network.id, network.id[:10], network.name]:
             self.assertEqual(self.docker.networks.get(reference).id, network.id)
 
+    def test_the_name_of_a_bridge_may_have_a_space(self):
+        name = f"{self.name()} 01"
+        network = self.docker.networks.create(name)
+        self.assertEqual(self.docker.networks.get(name).id, network.id)
+        self.api.remove_network(name)
+
     def test_wrong_networks_are_refused(self):
         network = self.network()
         self.refused(409, f"network with name {network.name} already exists", self.docker.networks.create, network.name)

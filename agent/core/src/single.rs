@@ -497,7 +497,8 @@ impl Step {
             }
             // The wait for the restart ends, as the program would.
             Phase::Restarting if is_final => Ok(self.stop()),
-            Phase::Restarting => Err(Refusal::IsRestarting),
+            // As in Docker, a request to reload is dropped: the next program reads its files anyway.
+            Phase::Restarting => Ok(self.done()),
             Phase::Created | Phase::Exited | Phase::Removing | Phase::Dead => Err(Refusal::NotRunning),
         }
     }

@@ -368,6 +368,17 @@ fn requests_lead_to_these_steps() {
 }
 
 #[test]
+fn a_signal_between_two_runs_is_dropped() {
+    let waiting = run(running(ON_FAILURE), &[(5 * SECOND, ended(1))]).0;
+    let hup = Input::Kill {
+        signal: 1,
+        is_final: false,
+    };
+    let (record, done) = run(waiting, &[(5 * SECOND, hup)]);
+    assert_eq!((record.phase, done.len()), (Phase::Restarting, 0));
+}
+
+#[test]
 fn requests_that_do_not_fit_the_state_are_refused() {
     let remove = Input::Remove {
         force: false,
@@ -385,7 +396,7 @@ fn requests_that_do_not_fit_the_state_are_refused() {
         (Phase::Running, &Input::Unpause, Refusal::NotPaused),
         (Phase::Exited, &Input::Pause, Refusal::NotRunning),
         (Phase::Exited, &hup, Refusal::NotRunning),
-        (Phase::Restarting, &hup, Refusal::IsRestarting),
+        (Phase::Restarting, &Input::Pause, Refusal::IsRestarting),
         (Phase::Removing, &Input::Start, Refusal::IsRemoved),
     ] {
         let record = Record {

@@ -75,7 +75,7 @@ static DEFAULTS: LazyLock<[Value; 2]> = LazyLock::new(|| {
 });
 
 /// Leaves out the empty fields of a value with this name.
-fn clean(name: &str, json: &mut Value, keeps_null: bool) {
+pub(crate) fn clean(name: &str, json: &mut Value, keeps_null: bool) {
     match json {
         // The keys of these maps are not Docker's.
         Value::Object(_) if matches!(name, "Logins" | "HostConfig") => {}
@@ -170,6 +170,10 @@ pub fn service(s: &Service, networks: &[Arc<Network>], with_defaults: bool) -> V
         clean("Spec", previous, false);
     }
     clean("", &mut json, with_defaults);
+    optional_parts::echo(&mut json["Spec"], s.spec.unsent);
+    if let Some(previous) = docker::previous_spec(s) {
+        optional_parts::echo(&mut json["PreviousSpec"], previous.unsent);
+    }
     json
 }
 

@@ -61,6 +61,7 @@ pub struct ServiceSpec {
 }
 
 /// The optional parts of Docker's JSON that a request did not have, one bit for each. Docker's API does not show their defaults.
+/// The highest bits note forms that it gives back as they were sent.
 /// They have no other effect, so all values are equal: they never make a spec a changed one.
 #[derive(Debug, Clone, Copy, Eq, Default)]
 pub struct UnsentParts(pub u32);

@@ -57,7 +57,7 @@ const COMMANDS: [(&str, [Expected; 5]); 27] = [
     ("network connect lab box",      [OK; 5]),
     ("network disconnect lab box",   [OK; 5]),
     ("network rm lab",               [OK; 5]),
-    ("kill -s CONT box",             [STOPPED, OK, OK, BETWEEN, STOPPED]),
+    ("kill -s CONT box",             [STOPPED, OK, OK, OK, STOPPED]),
     ("unpause box",                  [NOT_PAUSED, NOT_PAUSED, RUNS, NOT_PAUSED, NOT_PAUSED]),
     ("pause box",                    [STOPPED, Becomes("paused"), PAUSED, BETWEEN, STOPPED]),
     ("start box",                    [RUNS, OK, PAUSED, OK, ENDS]),

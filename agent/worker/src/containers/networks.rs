@@ -107,7 +107,9 @@ impl HostNetworks {
     /// The name or the subnet is taken or not valid, or the file with the networks cannot be written.
     pub(crate) fn create(&self, mut spec: NetworkSpec) -> Result<Arc<Network>, ContainerError> {
         let invalid = |why: String| ContainerError::Invalid(format!("network {}: {why}", spec.name));
-        model::spec::check_name("network", &spec.name).map_err(|e| invalid(e.to_string()))?;
+        // Docker allows spaces in the name of a bridge.
+        model::spec::check_name("network", &spec.name.replace(' ', "_"))
+            .map_err(|e| invalid(e.to_string()))?;
         spec.check_host_options().map_err(|e| invalid(e.0))?;
         chosen_mtu(&spec).map_err(|e| invalid(e.0))?;
         let mut state = self.state.lock();

@@ -12,6 +12,7 @@ use super::summary::{MountPointJson, SizeJson, Sizes, mount};
 use crate::api_version::Version;
 use crate::spec::{Shown, to_text};
 use crate::time::shown as time;
+use crate::zero_value::is_zero;
 use select::containers::is_running;
 
 /// The lists that Docker shows as null if they are empty.
@@ -168,6 +169,16 @@ fn use_words_of_swarm(shown: &mut Value) {
         if is_optional && value.as_array().is_some_and(Vec::is_empty) {
             *value = Value::Null;
         }
+    }
+    crate::docker_answer::clean("Mounts", &mut host["Mounts"], false);
+    if let Some(fields) = host.as_object_mut() {
+        fields.retain(|name, value| match name.as_str() {
+            "Annotations" | "KernelMemory" | "KernelMemoryTCP" | "Mounts" | "Sysctls" | "Tmpfs" => {
+                !is_zero(value)
+            }
+            "Init" => !value.is_null(),
+            _ => true,
+        });
     }
     for option in host["SecurityOpt"].as_array_mut().into_iter().flatten() {
         if option.as_str() == Some("no-new-privileges") {
@@ -399,6 +410,16 @@ mod tests {
             ("/HostConfig/Dns", Value::Null),
         ] {
             assert_eq!(shown.pointer(field), Some(&expected), "{field}");
+        }
+        for name in [
+            "Annotations",
+            "Init",
+            "KernelMemory",
+            "Mounts",
+            "Sysctls",
+            "Tmpfs",
+        ] {
+            assert_eq!(shown["HostConfig"].get(name), None, "{name}");
         }
     }
 

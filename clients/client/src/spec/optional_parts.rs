@@ -1,9 +1,10 @@
 //! The parts of a service that are pointers in Docker's types, and always have a value here.
 
 use model::spec::UnsentParts;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::decode::field;
+use crate::zero_value::is_zero;
 
 /// Each part after the one that contains it, and whether Docker's `insertDefaults` fills it in. Its position is its bit in
 /// [`UnsentParts`], which is stored: add new parts at the end.
@@ -23,11 +24,42 @@ const OPTIONAL: [(&str, bool); 13] = [
     ("/TaskTemplate/ContainerSpec/StopGracePeriod", true),
 ];
 
-/// The parts that the spec in a request does not have.
+/// The bit for a request that has networks only in their old place, beside the task template.
+const OLD_NETWORKS: u32 = 1 << 31;
+/// The bit for a request that turns off the label of SELinux, which no container has.
+const NO_LABEL: u32 = 1 << 30;
+
+const SELINUX: &str = "/TaskTemplate/ContainerSpec/Privileges/SELinuxContext";
+
+/// The parts that the spec in a request does not have, and the forms that [`echo`] gives back.
 pub(super) fn unsent(spec: &Value) -> UnsentParts {
-    let lacks = |path: &str| path.split('/').skip(1).fold(spec, field).is_null();
-    let parts = OPTIONAL.into_iter().enumerate();
-    UnsentParts(parts.map(|(bit, (path, _))| u32::from(lacks(path)) << bit).sum())
+    let part = |path: &str| path.split('/').skip(1).fold(spec, field);
+    let mut bits = 0;
+    for (bit, (path, _)) in OPTIONAL.into_iter().enumerate() {
+        bits |= u32::from(part(path).is_null()) << bit;
+    }
+    if is_zero(part("/TaskTemplate/Networks")) && !is_zero(part("/Networks")) {
+        bits |= OLD_NETWORKS;
+    }
+    if !is_zero(field(part(SELINUX), "Disable")) {
+        bits |= NO_LABEL;
+    }
+    UnsentParts(bits)
+}
+
+/// Adds the forms of its request to the spec in an answer.
+pub(crate) fn echo(spec: &mut Value, unsent: UnsentParts) {
+    // The template keeps them too: a client that does not know the old place would drop them in an update.
+    if unsent.0 & OLD_NETWORKS != 0
+        && let Some(networks) = spec.pointer("/TaskTemplate/Networks").cloned()
+    {
+        spec["Networks"] = networks;
+    }
+    if unsent.0 & NO_LABEL != 0
+        && let Some(context) = spec.pointer_mut(SELINUX)
+    {
+        *context = json!({"Disable": true, "User": "", "Role": "", "Type": "", "Level": ""});
+    }
 }
 
 /// The paths of the parts whose defaults an answer leaves out.

@@ -39,9 +39,6 @@ own-fields:
   - an empty value for null
   - fenced containers/Config/Env
   - extra containers/Config/ExposedPorts|StopTimeout
-  - extra containers/HostConfig/Annotations|Init|KernelMemory|KernelMemoryTCP|Mounts|Sysctls|Tmpfs
-  - extra containers/HostConfig/Mounts/ReadOnly|VolumeOptions
-  - extra containers/HostConfig/Mounts/TmpfsOptions/Mode
   - filled containers/NetworkSettings/Networks/OVERLAY/DNSNames
   - extra networks/ID|VNI|Version
   - extra nodes/TLSInfo

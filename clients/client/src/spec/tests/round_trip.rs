@@ -260,6 +260,24 @@ fn a_service_is_shown_as_it_was_sent() {
 }
 
 #[test]
+fn the_old_place_of_networks_and_a_disabled_label_come_back_if_they_were_sent() {
+    let answer = |sent: &Value| {
+        let stored = service(sent, None, &Cluster::new().names()).expect("it is valid");
+        shown(stored, false)
+    };
+    let disable = "/TaskTemplate/ContainerSpec/Privileges/SELinuxContext/Disable";
+    let mut spec = answer(&json!({"Networks": [{"Target": "shop"}], "TaskTemplate": {
+        "ContainerSpec": {"Image": "a", "Privileges": {"SELinuxContext": {"Disable": true}}},
+    }}));
+    assert_eq!(spec["Networks"], json!([{"Target": NetworkId(7).to_string()}]));
+    assert_eq!(spec["Networks"], spec["TaskTemplate"]["Networks"]);
+    assert_eq!(spec.pointer(disable), Some(&json!(true)));
+    spec["TaskTemplate"]["ContainerSpec"]["Privileges"] = json!({});
+    let next = answer(&spec);
+    assert_eq!((next.get("Networks"), next.pointer(disable)), (None, None));
+}
+
+#[test]
 fn a_service_without_its_empty_fields_comes_back_as_the_same_spec() {
     let cluster = Cluster::new();
     for (name, change) in DOCKERS.iter().chain(OURS).chain(OF_PODS) {
