@@ -201,6 +201,8 @@ impl Level {
     pub const NAMED_COPIES: Self = Self(8);
     /// Lowest level at which a service records the guards that commands have added to its routes. An older manager would lose them.
     pub const MANUAL_GUARDS: Self = Self(8);
+    /// Lowest level at which a spread preference may name no property of nodes. An older manager would refuse each update of its service.
+    pub const UNKNOWN_SPREAD: Self = Self(8);
     /// The highest level that this build knows. The lower ones are released, and therefore closed.
     pub const OURS: Self = Self(8);
 

@@ -9,7 +9,7 @@ use crate::spec::{
     ContainerOptions, ContainerSpec, FileSpec, LogAddress, LogReceiver, Mount, MountKind, NetProbe, Reading,
     ServiceSpec, StackSpec, TaskSpec, VOLUME_SCOPE_LABEL, VOLUME_SIZE_LABEL, VolumeScope, protection_key,
 };
-use crate::{Level, check, template};
+use crate::{Level, check, constraint, template};
 
 /// A setting that builds below a level do not know.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -230,6 +230,17 @@ fn placement(spec: &ServiceSpec, needs: &mut LevelNeeds) {
     let (task, placement) = (&spec.task, &spec.task.placement);
     if let Some(text) = placement.spread.iter().find(|p| !check::is_label(p)) {
         needs.add(Level::SPREAD, &format!("the spread over {text}"), "ignore it");
+    }
+    if let Some(text) = placement
+        .spread
+        .iter()
+        .find(|p| !check::is_label(p) && constraint::key(p).is_none())
+    {
+        needs.add(
+            Level::UNKNOWN_SPREAD,
+            &format!("the spread over the unknown key {text}"),
+            "refuse it",
+        );
     }
     needs.add_if(
         !task.resources.reservations.named.is_empty(),

@@ -386,7 +386,7 @@ classify! {
     host::HealthResult { started_at_ms, ended_at_ms, exit_code, output: nothing }
     host::HostNetwork { id, spec, subnets, gateways, created_at_ms, members, number }
     host::HostNetworkMember { container, name, address, address6, mac }
-    host::ListHostNetworksReply { networks }
+    host::ListHostNetworksReply { networks, of_cluster }
     host::Event { kind, action, id, attributes, time_ns, cluster }
 }
 

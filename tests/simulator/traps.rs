@@ -68,9 +68,9 @@ const TRAPS: &[(&str, &str, &str, &str)] = &[
     ),
     (
         "D13",
-        "an unknown spread is ignored",
-        "manager/core/src/orchestrate/rollout_tests.rs",
-        "wrong_settings_that_docker_accepts_are_refused",
+        "an unknown spread is ignored without a message",
+        "manager/core/src/admit/tests.rs",
+        "a_spread_over_an_unknown_key_gives_a_warning",
     ),
     (
         "D14",

@@ -102,6 +102,8 @@ pub struct HostContainer {
     pub ports: Vec<PortSpec>,
     /// Whether the container has its own name servers for names outside of its networks.
     pub has_own_resolvers: bool,
+    /// Its links: a name in its networks, and the alias by which only this container knows it.
+    pub links: Vec<(String, String)>,
 }
 
 impl HostContainer {
@@ -250,6 +252,26 @@ pub fn add_names_of_attachments(net: &mut WantedNetwork, set: &AssignmentSet) {
     }
 }
 
+/// Lets each container resolve the aliases of its links, in the first of its networks that knows the linked name. Call it when `net` has
+/// all other names.
+pub fn add_links<'a>(net: &mut WantedNetwork, containers: impl Iterator<Item = &'a HostContainer>) {
+    for container in containers {
+        let Some((networks, _)) = net.dns_clients.get(&container.id) else {
+            continue;
+        };
+        for (name, alias) in container.links.iter().filter(|(name, alias)| name != alias) {
+            let found = networks
+                .iter()
+                .filter_map(|network| net.names.get(&(*network, name.to_ascii_lowercase())))
+                .find(|addresses| !addresses.is_empty());
+            if let Some(addresses) = found {
+                net.names_for_task
+                    .insert((container.id, alias.to_ascii_lowercase()), addresses.clone());
+            }
+        }
+    }
+}
+
 /// The number by which the network and the volumes of the host know the container with this ID.
 pub fn container_number(id: &str) -> Option<TaskId> {
     u128::from_str_radix(id.get(..32)?, 16).ok().map(TaskId)
@@ -343,6 +365,7 @@ mod tests {
             }],
             interfaces: BTreeMap::new(),
             has_own_resolvers: false,
+            links: Vec::new(),
         };
         let mut net = WantedNetwork::default();
         let own: Vec<IpAddr> = gateways(&container.addresses[0].network).collect();
@@ -396,6 +419,38 @@ mod tests {
             add_names_of_attachments(&mut net, &set);
             assert_eq!(net.dns_clients[&TaskId(1)], (vec![7], false));
         }
+    }
+
+    #[test]
+    fn the_alias_of_a_link_is_known_only_to_its_container_and_in_its_networks() {
+        let links = [
+            ("DB", "Sql"),
+            ("db", "db"),
+            ("far", "hidden"),
+            ("absent", "later"),
+        ];
+        let container = HostContainer {
+            id: TaskId(1),
+            name: "web".into(),
+            mac: None,
+            addresses: Vec::new(),
+            interfaces: BTreeMap::new(),
+            ports: Vec::new(),
+            has_own_resolvers: false,
+            links: links
+                .map(|(name, alias)| (name.to_owned(), alias.to_owned()))
+                .into(),
+        };
+        let address = IpAddr::from([10, 0, 0, 2]);
+        let mut net = WantedNetwork::default();
+        net.dns_clients.insert(TaskId(1), (vec![6, 7], false));
+        net.names.insert((7, "db".into()), vec![address]);
+        net.names.insert((8, "far".into()), vec![address]);
+        add_links(&mut net, std::iter::once(&container));
+        assert_eq!(
+            net.names_for_task,
+            BTreeMap::from([((TaskId(1), "sql".to_owned()), vec![address])])
+        );
     }
 
     #[test]

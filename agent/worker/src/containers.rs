@@ -212,6 +212,17 @@ impl HostContainers {
         self.all.lock().get(id).cloned()
     }
 
+    /// The networks of the cluster in which this host has tasks. No manager is asked.
+    pub(crate) fn networks_of_tasks(&self) -> Vec<w::HostNetwork> {
+        let Some(set) = self.tasks.cache.current() else {
+            return Vec::new();
+        };
+        set.networks
+            .values()
+            .map(|network| network_message(network))
+            .collect()
+    }
+
     /// Changes the configuration of a container, and writes it to the disk.
     fn change_config(
         &self,

@@ -62,12 +62,9 @@ fn spread(placement: &Placement) -> Result<(), String> {
         ));
     }
     for text in placement.spread.iter().filter(|text| !is_label(text)) {
-        let field = constraint::key(text).ok_or_else(|| {
-            format!(
-                "tasks cannot be spread over \"{text}\": write node.labels.NAME, engine.labels.NAME, node.role, node.platform.os, node.platform.arch, node.id, node.hostname or node.ip"
-            )
-        })?;
-        if field.names_one_node() && placement.strategy == PlacementStrategy::Binpack {
+        if constraint::key(text).is_some_and(|field| field.names_one_node())
+            && placement.strategy == PlacementStrategy::Binpack
+        {
             return Err(format!(
                 "tasks cannot be spread over {text} with the strategy binpack, which keeps them on few nodes: remove one of the two"
             ));

@@ -181,7 +181,7 @@ fn small_fields(host: &Host) -> Result<(), Failed> {
         "linked",
         json!({"HostConfig": {"Links": ["later:db"], "NetworkMode": "lab"}}),
     )?;
-    contains(&made["Warnings"].to_string(), "the name db is unknown")?;
+    equal(made["Warnings"].to_string().contains("later"), false)?;
     let link = |link: &str| json!({"Container": "linked", "EndpointConfig": {"Links": [link]}});
     equal(
         call(
@@ -194,7 +194,15 @@ fn small_fields(host: &Host) -> Result<(), Failed> {
         200,
     )?;
     host.types("start linked")?;
-    contains(&host.types("exec linked cat /etc/hosts")?, "alias")?;
+    let resolves = |alias: &str, name: &str| -> Result<(), Failed> {
+        let address = host.types(&format!("exec {name} busybox hostname -i"))?;
+        let answer = host.types(&format!("exec linked busybox nslookup -type=a {alias}."))?;
+        contains(&answer, address.trim())
+    };
+    resolves("alias", "renamed")?;
+    host.types("run -d --name later --network lab web:v1")?;
+    resolves("db", "later")?;
+    host.types("rm -f later")?;
     host.types("network disconnect bridge linked")?;
     equal(
         call(
@@ -204,8 +212,9 @@ fn small_fields(host: &Host) -> Result<(), Failed> {
             Some(&link("renamed:late")),
         )?
         .0,
-        400,
+        200,
     )?;
+    resolves("late", "renamed")?;
 
     let parent = call(host, "GET", "/images/web:v1/json", None)?.2["Id"].take();
     let (sharing, linked) = ("/containers/sharing/json", "/containers/linked/json");
@@ -226,7 +235,7 @@ fn small_fields(host: &Host) -> Result<(), Failed> {
         (
             linked,
             "/NetworkSettings/Networks/lab/Links",
-            json!(["later:db", "renamed:alias"]),
+            json!(["later:db", "renamed:alias", "renamed:late"]),
         ),
         (linked, "/NetworkSettings/Networks/lab/IPAMConfig", Value::Null),
         ("/images/base/json", "/Parent", parent),

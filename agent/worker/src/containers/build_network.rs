@@ -62,6 +62,7 @@ impl HostContainers {
             interfaces: BTreeMap::new(),
             ports: Vec::new(),
             has_own_resolvers: false,
+            links: Vec::new(),
         };
         let plane = &self.tasks.network;
         let attached = async {

@@ -123,7 +123,7 @@ impl HostContainers {
         let mut all = place::memberships(&before);
         all.push(wanted);
         place::interfaces(&all)?;
-        let links = super::links::additional(&before, links, entry.record().phase.has_program())?;
+        let links = super::links::additional(&before, links);
         self.change_config(&turn, |config| {
             config.options.get_or_insert_default().links.extend(links);
             config.networks = all;

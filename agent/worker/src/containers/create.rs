@@ -225,7 +225,8 @@ impl HostContainers {
             ));
         }
         self.pin_namespaces(&mut config);
-        let mut warnings = links::check(self, &config)?;
+        links::check(self, &config)?;
+        let mut warnings: Vec<String> = Vec::new();
         if config.publish_all || config.ports.iter().any(|port| port.host_ip.is_empty()) {
             warnings.extend(in_place(crate::docker_folder::settings_warnings));
         }

@@ -275,6 +275,7 @@ async fn register(
         addresses,
         ports,
         has_own_resolvers: !upstream.is_empty(),
+        links: links::for_dns(host, &entry.config()),
     };
     let ports = all_ports(image_of(host, entry).ok().as_ref(), &entry.config());
     let attached = host

@@ -8,6 +8,7 @@ use model::spec::Protocol;
 use proto::host as w;
 
 use super::networks::DEFAULT_NETWORK;
+use super::place::{Place, place};
 use super::{ContainerError, HostContainers};
 use crate::exposed_ports::all_ports;
 use crate::tasks::Described;
@@ -30,59 +31,45 @@ fn is_in_default_network(config: &w::ContainerConfig) -> bool {
     matches!(config.network_mode.as_str(), "" | "default" | DEFAULT_NETWORK)
 }
 
-/// Checks the links of a new container, and returns warnings for its creator.
-pub(super) fn check(
-    host: &HostContainers,
-    config: &w::ContainerConfig,
-) -> Result<Vec<String>, ContainerError> {
-    let mut warnings = Vec::new();
-    for (name, alias) in of(config).iter().map(|link| parts(link)) {
-        match host.find(name) {
+/// Checks the links of a new container.
+pub(super) fn check(host: &HostContainers, config: &w::ContainerConfig) -> Result<(), ContainerError> {
+    if is_in_default_network(config) {
+        for (name, _) in of(config).iter().map(|link| parts(link)) {
             // The docker command takes "not found" for a missing image, and would pull it.
-            Err(error) if is_in_default_network(config) => {
-                return Err(ContainerError::Invalid(format!("could not get container for {name}: {error}")));
-            }
-            Err(_) if name != alias => warnings.push(format!(
-                "The linked container {name} does not exist. Start it before this one, or the name {alias} is unknown."
-            )),
-            Ok(_) | Err(_) => {}
+            host.find(name).map_err(|error| {
+                ContainerError::Invalid(format!("could not get container for {name}: {error}"))
+            })?;
         }
     }
-    Ok(warnings)
+    Ok(())
 }
 
 /// Returns those links of a request to join a network that the container does not have yet.
-///
-/// # Errors
-/// The container runs, and a new link has an alias: aliases are in the hosts file, which is written at the start.
-pub(super) fn additional(
-    config: &w::ContainerConfig,
-    mut links: Vec<String>,
-    is_running: bool,
-) -> Result<Vec<String>, ContainerError> {
+pub(super) fn additional(config: &w::ContainerConfig, mut links: Vec<String>) -> Vec<String> {
     links.retain(|link| !of(config).contains(link));
-    match links
-        .iter()
-        .map(|link| parts(link))
-        .find(|(name, alias)| name != alias)
-    {
-        Some((name, alias)) if is_running => Err(ContainerError::Invalid(format!(
-            "the link {name}:{alias} cannot be added to the running container {}: stop it first, or give {name} the network alias {alias}",
-            config.name
-        ))),
-        Some(_) | None => Ok(links),
-    }
+    links
+}
+
+/// The linked names with their aliases. The name server knows only the short form of an ID.
+pub(super) fn for_dns(host: &HostContainers, config: &w::ContainerConfig) -> Vec<(String, String)> {
+    let links = of(config).iter().map(|link| parts(link));
+    links
+        .map(|(name, alias)| {
+            let by_id = host.get(name).map(|other| other.config().name.clone());
+            (by_id.unwrap_or_else(|| name.to_owned()), alias.to_owned())
+        })
+        .collect()
 }
 
 /// Adds the addresses of linked containers to a container that starts: to its hosts file and, as Docker does it only in the default network,
-/// to its environment variables.
+/// to its environment variables. In other networks the name server answers, and a line of the file would hide a new address.
 pub(super) fn add(
     host: &HostContainers,
     config: &w::ContainerConfig,
     own: &mut Described,
 ) -> Result<(), ContainerError> {
     let links = of(config);
-    if links.is_empty() {
+    if links.is_empty() || (!is_in_default_network(config) && matches!(place(config)?, Place::Own(_))) {
         return Ok(());
     }
     let image_of = |config: &w::ContainerConfig| {
@@ -113,7 +100,6 @@ pub(super) fn add(
                     "Cannot link to a non running container: {name} AS {alias}"
                 )));
             }
-            // The network answers for the name of the other container as soon as that one runs.
             if name != alias {
                 tracing::warn!(
                     container = config.name,

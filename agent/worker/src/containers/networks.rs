@@ -296,7 +296,10 @@ impl HostNetworks {
 
     fn store(&self, state: &State) -> Result<(), ContainerError> {
         let networks = state.networks.values().map(|n| message(n)).collect();
-        let stored = w::ListHostNetworksReply { networks };
+        let stored = w::ListHostNetworksReply {
+            networks,
+            of_cluster: Vec::new(),
+        };
         records::write_message(&self.file, &stored).map_err(|e| {
             ContainerError::Internal(format!(
                 "cannot write the networks of this host to {}: {e}",

@@ -86,7 +86,10 @@ pub(super) fn list(host: &HostService, filters: &[Filter]) -> Result<w::ListHost
     let stored = stored.iter().map(|n| with_members(&host.containers, n));
     let mut networks = stored.chain(without_record()).collect();
     select::networks::keep(&mut networks, filters)?;
-    Ok(w::ListHostNetworksReply { networks })
+    Ok(w::ListHostNetworksReply {
+        networks,
+        of_cluster: host.containers.networks_of_tasks(),
+    })
 }
 
 pub(super) fn remove(host: &HostService, reference: &str) -> Result<(), Status> {

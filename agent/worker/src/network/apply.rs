@@ -7,7 +7,9 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use agent_core::closed_ports::leave_out_closed;
-use agent_core::host_network::{HostContainer, TakenPorts, add_host_containers, add_names_of_attachments};
+use agent_core::host_network::{
+    HostContainer, TakenPorts, add_host_containers, add_links, add_names_of_attachments,
+};
 use agent_core::host_routes::add_host_routes;
 use agent_core::network::{
     WantedNetwork, has_name_server, keep_removed, nodes_by_address, tasks_in_grown_networks, wanted_network,
@@ -127,6 +129,7 @@ impl Inputs {
         let mut wanted = wanted_network(&self.set, node, &self.attached, &self.serving);
         add_host_containers(&mut wanted, self.host_containers.values());
         add_names_of_attachments(&mut wanted, &self.set);
+        add_links(&mut wanted, self.host_containers.values());
         add_host_routes(
             &mut wanted,
             &self.host_routes,

@@ -25,7 +25,7 @@ pub(super) fn shown(network: &HostNetwork) -> Value {
     let spec = network.spec.clone().unwrap_or_default();
     json!({
         "Name": spec.name, "Id": network.id, "Created": time::shown(network.created_at_ms), "Scope": select::networks::scope(network), "Driver": select::networks::driver(network),
-        "EnableIPv4": true, "EnableIPv6": spec.ipv6, "Internal": spec.internal, "Attachable": spec.attachable, "Ingress": false,
+        "EnableIPv4": true, "EnableIPv6": spec.ipv6, "Internal": spec.internal, "Attachable": spec.attachable, "Ingress": spec.ingress && select::networks::scope(network) == "swarm",
         "IPAM": {"Driver": "default", "Options": null, "Config": host_subnets(network)},
         "ConfigFrom": {"Network": ""}, "ConfigOnly": false, "Containers": {}, "Options": spec.options, "Labels": spec.labels,
     })

@@ -1,55 +1,33 @@
 //! The networks of the cluster that a worker shows: those of the containers that the caller sees there. No manager is asked.
 
-use std::collections::BTreeMap;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use proto::host::{HostNetwork, HostNetworkMember, ListContainersRequest, ListHostNetworksRequest};
 
-use proto::host::{HostNetwork, HostNetworkMember, ListContainersRequest};
-use proto::types::NetworkSpec;
-
-use super::local;
 use crate::daemon::Daemon;
 use crate::error::ApiError;
 
-/// Returns these networks with their names and subnets; none on a host that is no worker.
+/// Returns these networks; none on a host that is no worker.
 pub(super) async fn list(daemon: &Daemon) -> Result<Vec<HostNetwork>, ApiError> {
     if !daemon.info().await.is_ok_and(|info| info.active && !info.manager) {
         return Ok(Vec::new());
     }
-    let own = local::list(daemon, Vec::new()).await?;
+    let request = ListHostNetworksRequest::default();
+    let known = daemon.host().list_host_networks(request).await?.into_inner();
     let request = ListContainersRequest::default();
     let reply = daemon.host().list_containers(request).await?.into_inner();
-    let mut found: BTreeMap<String, HostNetwork> = BTreeMap::new();
-    for endpoint in reply
-        .containers
-        .into_iter()
-        .flat_map(|container| container.endpoints)
-    {
-        if endpoint.network.is_empty() || own.iter().any(|n| n.id == endpoint.network) {
-            continue;
-        }
-        let network = found.entry(endpoint.network.clone()).or_default();
-        for (address, prefix) in [
-            (endpoint.address, endpoint.prefix),
-            (endpoint.address6, endpoint.prefix6),
-        ] {
-            if let Some((new, gateway)) = subnet(&address, prefix)
-                && !network.subnets.contains(&new)
-            {
-                network.subnets.push(new);
-                network.gateways.push(gateway);
-            }
-        }
-        network.id = endpoint.network;
-        // The filter `dangling` counts them.
+    let endpoints = reply.containers.iter().flat_map(|container| &container.endpoints);
+    let joined: Vec<&str> = endpoints.map(|endpoint| endpoint.network.as_str()).collect();
+    Ok(in_use(known.of_cluster, &joined))
+}
+
+/// Keeps the networks with these IDs.
+fn in_use(mut networks: Vec<HostNetwork>, joined: &[&str]) -> Vec<HostNetwork> {
+    networks.retain(|network| joined.contains(&network.id.as_str()));
+    for network in &mut networks {
+        // The filter `dangling` looks for a member.
         network.members.push(HostNetworkMember::default());
-        network.spec = Some(NetworkSpec {
-            name: endpoint.name,
-            driver: "overlay".into(),
-            ipv6: network.subnets.iter().any(|known| known.contains(':')),
-            ..NetworkSpec::default()
-        });
+        network.spec.get_or_insert_default().driver = "overlay".into();
     }
-    Ok(found.into_values().collect())
+    networks
 }
 
 /// Finds one of them by its name, or by the beginning of its ID if no other begins like this.
@@ -62,13 +40,34 @@ pub(super) async fn find(daemon: &Daemon, reference: &str) -> Result<Option<Host
     Ok(all.pop().filter(|_| all.is_empty()))
 }
 
-/// The subnet of an address, and its gateway.
-fn subnet(address: &str, prefix: u32) -> Option<(String, String)> {
-    let first = match address.parse::<IpAddr>().ok()? {
-        IpAddr::V4(own) => IpAddr::V4(own & !Ipv4Addr::from(u32::MAX.checked_shr(prefix)?)),
-        IpAddr::V6(own) => IpAddr::V6(own & !Ipv6Addr::from(u128::MAX.checked_shr(prefix)?)),
-    };
-    let subnet = format!("{first}/{prefix}");
-    let gateway = client::docker::gateway(&subnet.parse().ok()?);
-    Some((subnet, gateway.to_string()))
+#[cfg(test)]
+mod tests {
+    use proto::types::NetworkSpec;
+
+    use super::*;
+    use crate::networks::local;
+
+    #[test]
+    fn a_worker_shows_the_settings_of_the_networks_of_its_containers() {
+        let network = |id: &str| HostNetwork {
+            id: id.into(),
+            spec: Some(NetworkSpec {
+                labels: [("owner".to_owned(), "ann".to_owned())].into(),
+                attachable: true,
+                internal: true,
+                ingress: true,
+                ..NetworkSpec::default()
+            }),
+            ..HostNetwork::default()
+        };
+        let found = in_use(vec![network("a"), network("b")], &["b"]);
+        assert_eq!(found.len(), 1);
+        let shown = local::shown(&found[0]);
+        assert_eq!(shown["Id"], "b");
+        assert_eq!(shown["Scope"], "swarm");
+        assert_eq!(shown["Labels"]["owner"], "ann");
+        for flag in ["Attachable", "Internal", "Ingress"] {
+            assert_eq!(shown[flag].as_bool(), Some(true), "{flag}");
+        }
+    }
 }

@@ -174,6 +174,14 @@ const LEADER_CHANGE: u32 = 6;
 
 fn warn(state: &State, spec: &ServiceSpec, warnings: &mut Vec<String>) {
     mounts::warn(state, spec, warnings);
+    for text in &spec.task.placement.spread {
+        if model::constraint::key(text).is_none() {
+            warnings.push(format!(
+                "service {}: the spread over \"{text:.100}\" has no effect, because nodes have no such property: write node.labels.NAME",
+                spec.name
+            ));
+        }
+    }
     let update = &spec.update;
     let fewest = |replicas: u32| spec.autoscale.as_ref().map_or(replicas, |rule| rule.min.max(1));
     if let ServiceMode::Replicated { replicas } = spec.mode

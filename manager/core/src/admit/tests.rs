@@ -613,6 +613,17 @@ fn a_stop_after_time_that_is_short_for_this_cluster_gives_a_warning() {
 }
 
 #[test]
+fn a_spread_over_an_unknown_key_gives_a_warning() {
+    for (key, is_unknown) in [("zone", true), ("node.labels.zone", false), ("node.role", false)] {
+        let mut cluster = Cluster::at(model::Level::UNKNOWN_SPREAD);
+        let mut spec = service("web");
+        spec.task.placement.spread = vec![key.into()];
+        let warnings = cluster.create(spec).expect("allowed").warnings;
+        assert_eq!(warnings.concat().contains("has no effect"), is_unknown, "{key}");
+    }
+}
+
+#[test]
 fn two_spellings_of_a_mount_target_are_one_target() {
     let mut cluster = Cluster::new();
     let tmpfs = |target: &str| Mount {

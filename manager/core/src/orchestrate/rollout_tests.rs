@@ -546,8 +546,6 @@ fn wrong_settings_that_docker_accepts_are_refused() {
     let mut sim = Sim::new(1);
     let mut back = spec("a", 1);
     back.rollback.failure_action = FailureAction::Rollback;
-    let mut over = spec("a", 1);
-    over.task.placement.spread = vec!["zone".into()];
     let mut unknown = spec("a", 1);
     unknown.task.placement.constraints = vec!["node.colour==red".into()];
     let mut canary = spec("a", 1);
@@ -556,7 +554,6 @@ fn wrong_settings_that_docker_accepts_are_refused() {
     hasty.update.progress_deadline = Duration::from_millis(999);
     for (asked, part) in [
         (back, "a rollback cannot be rolled back"),
-        (over, "tasks cannot be spread over"),
         (unknown, "node.colour"),
         (canary, "a rollback has no canaries"),
         (hasty, "shorter than a second"),

@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 
 use serde_json::json;
 
-use super::life::{ApiCall, WORKER};
+use super::life::ApiCall;
 use super::player::{BODY, IDS, STATUS, TASKS};
 use crate::observation::{Mismatch, Observation};
 use crate::verdict::listed_rows;
@@ -110,13 +110,6 @@ fn kind_by_cause(calls: &[ApiCall], mismatch: &Mismatch, all: &[Mismatch]) -> Op
         } else if last.path.contains(r#""name":["fro"]"#) && kind(mismatch) == "extra networks/network front"
         {
             "a network that a part of its name finds".to_owned()
-        } else if last.host == WORKER
-            && ["/Attachable", "/Internal", "/Ingress", "/Labels/owner"]
-                .iter()
-                .any(|end| aspect.ends_with(end))
-            && last.collection() == "networks"
-        {
-            "the settings of a network at a worker".to_owned()
         } else if last.path.contains("insertDefaults")
             && expected.is_empty()
             && aspect.starts_with("services/Spec/")

@@ -33,8 +33,6 @@ networks:
   - a list with only ingress
   - fate of task is kept, not new at a change of ports
   - a network that a part of its name finds
-workers:
-  - the settings of a network at a worker
 own-fields:
   - an empty value for null
   - fenced containers/Config/Env

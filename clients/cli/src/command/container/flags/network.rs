@@ -34,7 +34,7 @@ pub(super) struct NetworkFlags {
     /// Give the container this MAC address, such as 92:d0:c6:0a:29:33 [default: chosen by the host]
     #[arg(long, default_value = "", hide_default_value = true, value_name = "ADDRESS")]
     mac_address: String,
-    /// Add the name of another container to /etc/hosts, also under an alias (repeatable)
+    /// Let the container find another one by its name, or by an alias (repeatable)
     #[arg(long, value_name = "CONTAINER[:ALIAS]")]
     link: Vec<String>,
     /// Add a hostname to /etc/hosts of the container; the address host-gateway stands for its node (repeatable)
