@@ -211,6 +211,8 @@ impl Level {
     pub const SILENCES: Self = Self(8);
     /// Lowest level at which a command replaces the content of a secret or config. It needs the record of [`Self::MANUAL_FILES`].
     pub const REPLACED_FILES: Self = Self(8);
+    /// Lowest level at which a spread preference may name no property of nodes. An older manager would refuse each update of its service.
+    pub const UNKNOWN_SPREAD: Self = Self(8);
     /// The highest level that this build knows. The lower ones are released, and therefore closed.
     pub const OURS: Self = Self(8);
 

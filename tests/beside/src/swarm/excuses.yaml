@@ -33,15 +33,10 @@ networks:
   - a list with only ingress
   - fate of task is kept, not new at a change of ports
   - a network that a part of its name finds
-workers:
-  - the settings of a network at a worker
 own-fields:
   - an empty value for null
   - fenced containers/Config/Env
   - extra containers/Config/ExposedPorts|StopTimeout
-  - extra containers/HostConfig/Annotations|Init|KernelMemory|KernelMemoryTCP|Mounts|Sysctls|Tmpfs
-  - extra containers/HostConfig/Mounts/ReadOnly|VolumeOptions
-  - extra containers/HostConfig/Mounts/TmpfsOptions/Mode
   - filled containers/NetworkSettings/Networks/OVERLAY/DNSNames
   - extra networks/ID|VNI|Version
   - extra nodes/TLSInfo
