@@ -96,7 +96,7 @@ impl RootfsPlan {
     /// Whether the first process needs paths of the host after it has mounted its root and opened its cgroups.
     pub(crate) fn needs_host_mounts(&self) -> bool {
         let is_in_memory = |mount: &MountConfig| matches!(mount.source, MountSource::Tmpfs(_));
-        self.shift != 0 || !self.hooks.is_empty() || !self.mounts.iter().all(is_in_memory)
+        !self.hooks.is_empty() || !self.mounts.iter().all(is_in_memory)
     }
 
     /// Gives files in memory the IDs of the host, because older kernels cannot map them.

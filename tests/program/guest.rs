@@ -328,6 +328,7 @@ fn limits_hold(guest: &mut Guest) -> Result<(), Failed> {
     contains(&shown, "rswarm-default (enforce)")?;
     guest.ok("rmdir /sys/fs/cgroup/a.slice/a-b.slice")?;
 
+    maps_users(guest)?;
     guest.ok("rswarm swarm leave --force")?;
     let left = "ls -d /sys/fs/cgroup/rswarm 2>/dev/null; true";
     guest.until("no group is left", PATIENCE, left, str::is_empty)?;
@@ -348,8 +349,22 @@ fn cpu_share(guest: &mut Guest, group: &str) -> Result<f64, Failed> {
 /// What needs mounts, networks and balancing, on the oldest kernel.
 fn old_kernel(machines: &Machines) -> Result<(), Failed> {
     let mut guest = host(machines, Age::Oldest)?;
-    let outcome = serves(&mut guest).and_then(|()| apparmor::confines(&mut guest));
+    let outcome = serves(&mut guest)
+        .and_then(|()| apparmor::confines(&mut guest))
+        .and_then(|()| maps_users(&mut guest));
     told(outcome, &mut [&mut guest])
+}
+
+/// Kernels differ in what they can map into a user namespace.
+fn maps_users(guest: &mut Guest) -> Result<(), Failed> {
+    guest.ok("rswarm service create --name mapped --userns auto --mount source=mapped,target=/data --update-monitor 0s --stop-signal KILL box:1 sleep 10000")?;
+    contains(
+        &guest.ok(
+            "rswarm exec mapped.1 sh -c 'echo >/written && echo >/data/written && cat /proc/1/uid_map'",
+        )?,
+        "1073741824",
+    )?;
+    equal(guest.ok("find /var/lib/rswarm -user 1073741824")?.as_str(), "")
 }
 
 fn serves(guest: &mut Guest) -> Result<(), Failed> {

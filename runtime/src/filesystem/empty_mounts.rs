@@ -48,15 +48,17 @@ pub(crate) fn replace_root(root: BorrowedFd<'_>) -> Step {
     rustix::process::chdir("/").map_err(at("enter /"))
 }
 
-/// Moves this process into a copy of the empty namespace, and stacks `mounts` on its root. The last one becomes the root of this
-/// process. It hides the others: no path leads to a covered mount, also not `..` after another chroot(2).
-pub(crate) fn enter(namespace: OwnedFd, mounts: &[BorrowedFd<'_>]) -> Step {
+/// Moves this process into a copy of the empty namespace, and stacks `root` there.
+pub(crate) fn enter(namespace: OwnedFd, root: BorrowedFd<'_>) -> Step {
     sys::setns(namespace.as_fd(), libc::CLONE_NEWNS).map_err(at("leave the mounts of the host"))?;
     sys::unshare(libc::CLONE_NEWNS).map_err(at("create the mount namespace"))?;
-    for mount in mounts {
-        attach(*mount, CWD, "/")?;
-        rustix::process::fchdir(mount).map_err(at("enter the root file system"))?;
-        rustix::process::chroot(".").map_err(at("replace the root"))?;
-    }
-    Ok(())
+    stack(root)
+}
+
+/// Covers the root of this process with a mount, which becomes its root. No path leads to a covered mount, also not `..` after
+/// another chroot(2).
+pub(crate) fn stack(mount: BorrowedFd<'_>) -> Step {
+    attach(mount, CWD, "/")?;
+    rustix::process::fchdir(mount).map_err(at("enter the root file system"))?;
+    rustix::process::chroot(".").map_err(at("replace the root"))
 }

@@ -3,14 +3,14 @@
 
 use std::collections::BTreeSet;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use overlayfs::Overlay;
 use rustix::fs::{CWD, OFlags};
 use rustix::mount::{MountAttrFlags, MountPropagationFlags};
 
 use crate::config::{MountConfig, MountSource};
-use crate::filesystem::mounts::{Step, at, attach, clone_beneath, clone_tree, file_system, open};
+use crate::filesystem::mounts::{Step, at, attach, clone_beneath, clone_tree, detach, file_system, open};
 use crate::plan::RootfsPlan;
 use crate::sys;
 
@@ -32,12 +32,53 @@ pub(crate) fn prepare(plan: &RootfsPlan, users: BorrowedFd<'_>) -> Result<Vec<Op
         let place = open(&folder.to_string_lossy(), OFlags::PATH)?;
         attach(copy(folder, false, users)?.as_fd(), place.as_fd(), "")?;
     }
-    // The root of the host cannot create files there, and an overlay that it mounts is read-only.
+    act_as_root()?;
+    Ok(sources)
+}
+
+/// Like [`prepare`], for a process that still shares the host's mounts and needs only its layers. `leave_host` gives it a writable
+/// root in memory, where `overlay` finds them for a moment.
+pub(crate) fn overlay_apart<T>(
+    plan: &RootfsPlan,
+    users: BorrowedFd<'_>,
+    leave_host: impl FnOnce() -> Result<T, String>,
+    overlay: fn(&[PathBuf], &Path, &Path) -> Result<OwnedFd, String>,
+) -> Result<(OwnedFd, T), String> {
+    let (what, top) = ("map the image layers", "/mapped");
+    let mut seen = BTreeSet::new();
+    let folders = [&plan.target]
+        .into_iter()
+        .chain(&plan.layers)
+        .filter(|folder| seen.insert(*folder));
+    let trees = folders
+        .map(|folder| copy(folder, false, users))
+        .collect::<Result<Vec<_>, _>>()?;
+    let of_host = leave_host()?;
+    let shelf = file_system("tmpfs", &[], MountAttrFlags::empty())?;
+    std::fs::create_dir(top).map_err(at(what))?;
+    attach(shelf.as_fd(), CWD, top)?;
+    let mut layers = Vec::new();
+    for (number, tree) in trees.iter().enumerate() {
+        let place = format!("{top}/{number}");
+        std::fs::create_dir(&place).map_err(at(what))?;
+        attach(tree.as_fd(), CWD, &place)?;
+        layers.push(PathBuf::from(place));
+    }
+    let own = layers.remove(0);
+    let [upper, work] =
+        [&plan.upper, &plan.work].map(|folder| own.join(folder.file_name().unwrap_or_default()));
+    act_as_root()?;
+    let root = overlay(&layers, &upper, &work)?;
+    detach(shelf.as_fd())?;
+    Ok((root, of_host))
+}
+
+/// The root of the host cannot create files in mapped folders, and an overlay of them that it mounts is read-only.
+fn act_as_root() -> Step {
     let what = "create files as the root of the container";
     let held = rustix::thread::capabilities(None).map_err(at(what))?;
     sys::set_file_ids(userns::SHIFT);
-    rustix::thread::set_capabilities(None, held).map_err(at(what))?;
-    Ok(sources)
+    rustix::thread::set_capabilities(None, held).map_err(at(what))
 }
 
 fn source(mount: &MountConfig, users: BorrowedFd<'_>) -> Result<Option<OwnedFd>, String> {

@@ -32,17 +32,30 @@ use crate::sys;
 /// Builds the root file system of a container and makes it the root of this process.
 pub(crate) fn enter(plan: &RootfsPlan, mut given: GivenMounts, users: Option<BorrowedFd<'_>>) -> Step {
     match given.empty_mounts.take() {
-        Some(namespace) => enter_from_empty(plan, given, namespace),
+        Some(namespace) => enter_from_empty(plan, given, namespace, users),
         None => enter_from_host(plan, given, users),
     }
 }
 
 /// Builds the root in a copy of the empty mount namespace. This process is still in the namespace of the host.
-fn enter_from_empty(plan: &RootfsPlan, given: GivenMounts, namespace: OwnedFd) -> Step {
-    let (root, store) = (overlay(plan)?, file_store()?);
-    let cgroups = CgroupMounts::open(&plan.cgroups)?;
-    cgroups.separate()?;
-    empty_mounts::enter(namespace, &[store.as_fd(), root.as_fd()])?;
+fn enter_from_empty(
+    plan: &RootfsPlan,
+    given: GivenMounts,
+    namespace: OwnedFd,
+    users: Option<BorrowedFd<'_>>,
+) -> Step {
+    let store = file_store()?;
+    let leave_host = || -> Result<_, String> {
+        let cgroups = CgroupMounts::open(&plan.cgroups)?;
+        cgroups.separate()?;
+        empty_mounts::enter(namespace, store.as_fd())?;
+        Ok(cgroups)
+    };
+    let (root, cgroups) = match users {
+        Some(users) => mapped::overlay_apart(plan, users, leave_host, overlay)?,
+        None => (overlay(&plan.layers, &plan.upper, &plan.work)?, leave_host()?),
+    };
+    empty_mounts::stack(root.as_fd())?;
     mount_system(root.as_fd(), plan, given, &cgroups)?;
     for mount in &plan.mounts {
         place(root.as_fd(), &before_files(mount, plan), None)?;
@@ -62,7 +75,7 @@ fn enter_from_host(plan: &RootfsPlan, given: GivenMounts, users: Option<Borrowed
     if let Some(users) = users {
         following = mapped::prepare(plan, users)?;
     }
-    let root = overlay(plan)?;
+    let root = overlay(&plan.layers, &plan.upper, &plan.work)?;
     if !plan.hooks.is_empty() {
         unless_exists(std::fs::DirBuilder::new().mode(0o755).create(&plan.target))
             .map_err(at(format!("create {}", plan.target.display())))?;
@@ -205,30 +218,27 @@ fn mask<'a>(path: &'a str, blank: &mut Option<&'a str>) -> Step {
 }
 
 /// Mounts the image layers with the changes of the container, not at a path yet.
-fn overlay(plan: &RootfsPlan) -> Result<OwnedFd, String> {
+fn overlay(layers: &[PathBuf], upper: &Path, work: &Path) -> Result<OwnedFd, String> {
     let what = "mount the image layers";
     // Missing folders are created in the upper folder directly. Through the overlay, each one would first copy the
     // root folder.
     for name in ["proc", "dev", "sys"] {
         let there = |layer: &PathBuf| layer.join(name).symlink_metadata().is_ok();
-        if !plan.layers.iter().any(there) {
-            let folder = plan.upper.join(name);
+        if !layers.iter().any(there) {
+            let folder = upper.join(name);
             let made = std::fs::DirBuilder::new().mode(0o755).create(&folder);
             unless_exists(made).map_err(at(format!("create {}", folder.display())))?;
         }
     }
     // Installers and other programs use this file to detect a container.
-    let mark = plan.upper.join(".dockerenv");
+    let mark = upper.join(".dockerenv");
     // A container that starts again may have replaced the file with a link to a file of the host.
     let made = std::fs::File::create_new(&mark).map(drop);
     unless_exists(made).map_err(at(format!("create {}", mark.display())))?;
-    let layers: Vec<&Path> = plan.layers.iter().map(PathBuf::as_path).collect();
+    let layers: Vec<&Path> = layers.iter().map(PathBuf::as_path).collect();
     let overlay = Overlay {
         lower: &layers,
-        upper: Some(Upper {
-            changes: &plan.upper,
-            work: &plan.work,
-        }),
+        upper: Some(Upper { changes: upper, work }),
     };
     overlay.mount_alone(MountAttrFlags::empty()).map_err(at(what))
 }

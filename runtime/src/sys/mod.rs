@@ -187,10 +187,11 @@ pub(crate) fn mount_propagation(mount: BorrowedFd<'_>, recursive: bool, kind: u6
     mount_set(mount, recursive, &change)
 }
 
-/// Maps the owners of a detached mount, and of all mounts below it, into a user namespace.
+/// Maps the owners of a detached mount, and of all mounts below it, into a user namespace. No later mount appears in them.
 pub(crate) fn mount_mapped(mount: BorrowedFd<'_>, users: BorrowedFd<'_>) -> io::Result<()> {
     let change = MountAttr {
         set: libc::MOUNT_ATTR_IDMAP,
+        propagation: libc::MS_PRIVATE,
         userns: users.as_raw_fd().cast_unsigned().into(),
         ..MountAttr::default()
     };

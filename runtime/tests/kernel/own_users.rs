@@ -122,6 +122,22 @@ fn owners(host: Host) -> Result<(), Failed> {
     }
     let mut config = sh(&host, "a", "exec sleep 600");
     config.layers.extend([top.clone(), top.clone()]);
+    // Without a folder of the host, the root is built in another way.
+    let script = "echo | tee -a /old >/new; stat -c %u /old /new /run/key; ls /../mapped 2>/dev/null";
+    let alone = ContainerConfig {
+        layers: config.layers.clone(),
+        files: vec![secret("/run/key", "")],
+        ..sh(&host, "b", script)
+    };
+    start(
+        &host,
+        ContainerConfig {
+            id: "kept".into(),
+            ..alone.clone()
+        },
+    )?;
+    host.tokio.block_on(host.runtime.wait("kept"))?;
+    equal(host.run(alone)?.1.as_str(), "33\n0\n1000\n")?;
     config.cwd = "/data/made".into();
     config.files = vec![secret("/run/key", "")];
     config.mounts = vec![
