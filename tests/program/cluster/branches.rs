@@ -271,8 +271,17 @@ pub(crate) fn only_its_branch_or_its_time_ends_a_stack(bed: &Bed) -> Outcome {
     contains(&bed.ok(1, "stack ls")?, "with the branch try/cart")?;
 
     // Mistakes of the user, of a branch and of the server.
-    let lasting = up.replace("--build", "--no-build") + " --change-origin -p pre-cart";
-    bed.refused(1, &lasting, "ends with its branch")?;
+    bed.refused(
+        1,
+        &format!("{up} --change-origin -p pre-cart"),
+        "ends with its branch",
+    )?;
+    bed.refused(1, &format!("{up} -p pre-7"), "--expires and --parent pre")?;
+    equal(
+        "production's image after the refusals",
+        &production(bed)?,
+        &before,
+    )?;
     bed.refused(1, "stack follow --branches 'tyr/*' pre", "--purge")?;
     bed.refused(1, "stack unfollow pre", "--purge")?;
     let fixed = PROJECT.replace("data: {}", "data: {name: shop_data}");

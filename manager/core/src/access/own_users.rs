@@ -68,7 +68,7 @@ pub(super) fn check(before: &State, txn: &Txn) -> Result<(), Refusal> {
 pub(super) fn warnings(state: &State, stack: &str) -> Vec<String> {
     let own = state
         .services()
-        .filter(|service| stack_of_service(service).unwrap_or(NO_STACK) == stack);
+        .filter(|service| state.family(stack_of_service(service)).unwrap_or(NO_STACK) == stack);
     own.filter(|service| has_host_users(&service.spec))
         .map(|service| {
             let mut next = (*service.spec).clone();

@@ -103,6 +103,15 @@ fn refused_now(state: &State, name: &str) -> PolicyVerdict {
     verdict
 }
 
+/// The same for a stack and its children.
+fn refused_in_family(state: &State, name: &str) -> PolicyVerdict {
+    let mut verdict = refused_now(state, name);
+    for child in state.children(name) {
+        verdict.0.extend(refused_now(state, &child.name).0);
+    }
+    verdict
+}
+
 /// Adds and removes exceptions of a stack, which need not exist yet. Running tasks stay as they are. The warnings name dangerous
 /// exceptions, and the objects whose next change the policy would refuse.
 ///
@@ -190,13 +199,13 @@ pub fn update_policy(state: &State, changes: &PolicyChanges) -> Result<Admitted,
     {
         warnings.extend(kept_routes(state, &scratch, stack));
     }
-    let unless = if policy.is_enforced {
+    let unless = if policy.is_enforced || state.is_parent(stack) {
         ""
     } else {
         ", unless an administrator makes it"
     };
     let most = if is_only_bound { 0 } else { WARNINGS_MAX };
-    let refused = refused_now(&scratch, stack).0.into_iter().take(most);
+    let refused = refused_in_family(&scratch, stack).0.into_iter().take(most);
     warnings.extend(refused.map(|((setting, value), object)| {
         let object = if object.is_empty() {
             format!("stack {stack}")

@@ -301,7 +301,7 @@ pub fn check_birth(state: &State, name: &str, birth: u64) -> Result<(), Refusal>
         Some(_) | None => "it has ended meanwhile: run the command again".to_owned(),
     };
     Err(Refusal::not_now(format!(
-        "stack {name:.80} was not deployed, because {why}"
+        "stack {name:.80} cannot be deployed, because {why}"
     )))
 }
 

@@ -366,3 +366,40 @@ fn a_hundred_branches_leave_nothing_although_a_node_is_down() {
     passes(&mut sim, 5);
     assert_eq!(keys(&sim), before);
 }
+
+#[test]
+fn a_stricter_policy_of_a_parent_names_the_services_of_its_children() {
+    let (mut sim, mut own) = (with_parent(), stack("pre-a"));
+    lists(&mut sim, "try/a");
+    sim.allow("pre", vec![S::Everything.with("")]);
+    own.services[0].task.container.mounts = vec![bind("/srv", true)];
+    assert_eq!(sim.deploy_as("admin", &own), "");
+    let changes = super::PolicyChanges {
+        stack: "pre".into(),
+        deny: vec![S::Everything.with("")],
+        ..super::PolicyChanges::default()
+    };
+    let said = super::update_policy(&sim.state, &changes)
+        .unwrap()
+        .warnings
+        .join("; ");
+    says(&said, "service pre-a_web needs");
+    assert!(!said.contains("unless an administrator"), "{said}");
+}
+
+#[test]
+fn only_the_deploy_of_a_child_loses_the_other_roles() {
+    let mut sim = with_parent();
+    lists(&mut sim, "try/a");
+    let rights = |grant: &str| Rights(vec![grant.parse().unwrap()]);
+    for (grant, name, left) in [
+        ("admin", "pre-a", "deploy:pre-a"),
+        ("admin", "pre-live", "admin"),
+        ("deploy:blog", "pre-a", "deploy:blog"),
+    ] {
+        assert_eq!(
+            transients::rights_inside(&sim.state, &rights(grant), Some(name)).0,
+            rights(left).0
+        );
+    }
+}

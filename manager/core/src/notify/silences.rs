@@ -27,7 +27,16 @@ const SILENCES_MAX: usize = 100;
 
 /// Whether a receiver hears about the object of a silence.
 fn concerns(state: &State, silence: &Silence, receiver: &Receiver) -> bool {
-    state.is_in_scope(receiver, silence.stack.as_deref()) || silence.kind == SilencedKind::Node
+    state.is_in_scope(receiver, silence.stack.as_deref())
+        || silence.kind == SilencedKind::Node
+        || (silence.stack.as_ref() == Some(&silence.name)
+            && covers_stack(state, silence, receiver.stack.as_deref()))
+}
+
+/// Whether a silence is that of a whole stack, or of its parent.
+fn covers_stack(state: &State, silence: &Silence, stack: Option<&str>) -> bool {
+    matches!(silence.kind, SilencedKind::Stack | SilencedKind::Any)
+        && [stack, state.parent_of(stack)].contains(&Some(silence.name.as_str()))
 }
 
 /// Whether a silence applies to a receiver. A team mutes no receiver of an administrator.
@@ -42,10 +51,10 @@ fn is_node(object: &AffectedObject) -> bool {
     matches!(object.kind.as_str(), "node" | "manager")
 }
 
-fn covers(silence: &Silence, object: &AffectedObject) -> bool {
+fn covers(state: &State, silence: &Silence, object: &AffectedObject) -> bool {
     let (is_named, is_in_stack) = (
         object.name == silence.name,
-        object.stack.as_ref() == Some(&silence.name),
+        covers_stack(state, silence, object.stack.as_deref()),
     );
     match silence.kind {
         SilencedKind::Node => is_named && is_node(object),
@@ -64,8 +73,7 @@ pub struct MutedReceiver<'a> {
     pub receiver: &'a Receiver,
     /// At least one silence. None has ended.
     pub silences: Vec<&'a Silence>,
-    /// The children of the receiver's stack.
-    pub children: Vec<&'a str>,
+    state: &'a State,
 }
 
 /// The receivers that have silences, by their names.
@@ -75,14 +83,12 @@ pub fn muted(state: &State, now: Timestamp) -> BTreeMap<&str, MutedReceiver<'_>>
     for receiver in state.receivers() {
         let silences = Vec::from_iter(active.iter().copied().filter(|own| mutes(state, own, receiver)));
         if !silences.is_empty() {
-            let children = receiver.stack.iter().flat_map(|stack| state.children(stack));
-            let children = children.map(|own| own.name.as_str()).collect();
             all.insert(
                 receiver.name.as_str(),
                 MutedReceiver {
                     receiver,
                     silences,
-                    children,
+                    state,
                 },
             );
         }
@@ -101,18 +107,15 @@ impl MutedReceiver<'_> {
         }
         // `None` is less than each time, so `min` means "all are silenced", and `max` "one is".
         let end = |object: &AffectedObject| {
-            let covering = self.silences.iter().filter(|silence| covers(silence, object));
+            let covering = self
+                .silences
+                .iter()
+                .filter(|silence| covers(self.state, silence, object));
             covering.map(|silence| silence.until).max()
         };
         // A route stands for its services, which the problem names too.
-        let scope = &self.receiver.stack;
-        let is_of_child = |object: &AffectedObject| {
-            self.children
-                .iter()
-                .any(|own| object.stack.as_deref() == Some(*own))
-        };
         let seen = (problem.affected.iter()).filter(|object| {
-            object.kind != "route" && (scope.is_none() || *scope == object.stack || is_of_child(object))
+            object.kind != "route" && self.state.is_in_scope(self.receiver, object.stack.as_deref())
         });
         let of_cause = seen
             .clone()
@@ -145,7 +148,7 @@ fn objects_named<'a>(sight: Sight<'a>, name: &'a str) -> Vec<(SilencedKind, Opti
     let is_volume = state.volume(name).is_some() || state.nodes_with_files(name).next().is_some();
     let found = [
         is_node.then_some((SilencedKind::Node, None)),
-        state.has_stack(name).then_some((SilencedKind::Stack, Some(name))),
+        (state.has_stack(name) || state.is_parent(name)).then_some((SilencedKind::Stack, Some(name))),
         service.map(|service| (SilencedKind::Service, stack_of_service(service))),
         is_volume.then(|| (SilencedKind::Volume, owner::of(state, name).stack())),
     ];

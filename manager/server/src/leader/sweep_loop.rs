@@ -46,8 +46,6 @@ async fn lead(writer: &WriteQueue, volumes: &Arc<ClusterVolumes>) {
         if let Err(error) = written.await {
             tracing::debug!(%error, "an ended stack is removed later");
             sleep(TICK).await;
-        } else {
-            crash::point("sweep.after_step");
         }
     }
 }

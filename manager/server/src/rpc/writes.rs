@@ -31,7 +31,7 @@ pub(super) const NAMED_MAX: usize = 16;
 /// The call that creates one object.
 const CREATE: &str = "/rswarm.control.Control/Create";
 /// The call of a deploy, and of its later steps.
-const DEPLOY: &str = "/rswarm.control.Control/DeployStack";
+pub(super) const DEPLOY: &str = "/rswarm.control.Control/DeployStack";
 /// The calls that change a spec only by going back to an earlier one.
 const ROLLBACKS: [&str; 3] = [
     ROLLBACK_STACK,

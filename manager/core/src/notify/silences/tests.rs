@@ -2,7 +2,7 @@
 
 use model::AccessId;
 use model::access::Rights;
-use model::object::{Meta, Token, TokenDigest, TokenKind};
+use model::object::{Meta, Token, TokenDigest, TokenKind, Transient, TransientLife};
 
 use super::*;
 use crate::access::decide_as;
@@ -37,6 +37,8 @@ fn problem(kind: ProblemKind, objects: &str) -> ClusterProblem {
 
 #[test]
 fn a_silence_hides_no_outage_of_another_object() {
+    let mut sim = Sim::new(1);
+    add_child(&mut sim, "pre", "pre-a");
     // The first silence ends at 1, the second at 2.
     for (targets, scope, objects, until) in [
         ("service/a", None, "service/a!", Some(1)),
@@ -53,6 +55,10 @@ fn a_silence_hides_no_outage_of_another_object() {
         ("node/h3", Some("s"), "node/h3", None),
         ("stack/db", None, "node/db", None),
         ("db", None, "node/db", None),
+        ("stack/pre", None, "service/pre-a_web!", Some(1)),
+        ("pre", Some("pre"), "service/pre-a_web!", Some(1)),
+        ("stack/pre", None, "service/pre-live_web!", None),
+        ("service/pre", None, "service/pre-a_web!", None),
         ("db", None, "volume/db service/db_a!", Some(1)),
     ] {
         let silences = Vec::from_iter(targets.split(' ').zip(1..).map(|(target, end)| {
@@ -71,7 +77,7 @@ fn a_silence_hides_no_outage_of_another_object() {
         let own = MutedReceiver {
             receiver: &receiver,
             silences: silences.iter().collect(),
-            children: Vec::new(),
+            state: &sim.state,
         };
         let kinds = [
             ProblemKind::NodeDown,
@@ -88,6 +94,21 @@ fn store(sim: &mut Sim, id: AccessId, entry: AccessEntry) {
     txn.actions
         .push(Action::Put(Object::Access(Arc::new(Access { id, meta, entry }))));
     sim.commit(txn);
+}
+
+fn add_child(sim: &mut Sim, parent: &str, name: &str) {
+    let child = Transient {
+        name: name.into(),
+        parent: Some(parent.into()),
+        birth: 1,
+        life: TransientLife::Branch("a".into()),
+        ending: None,
+    };
+    store(
+        sim,
+        crate::state::transient_id(name),
+        AccessEntry::Transient(child),
+    );
 }
 
 /// An administrator has made all receivers but `shop/team`.
@@ -201,4 +222,23 @@ fn a_problem_that_outlasts_its_silence_is_told_then() {
     assert!(sim.state.receiver("ops").unwrap().outbox.due.is_some());
     assert_eq!(sim.state.silences().count(), 0);
     assert!(plan(&sim.state, later).txn.is_empty());
+}
+
+#[test]
+fn the_silence_of_a_parent_mutes_the_receivers_of_its_children() {
+    let (mut sim, mut admitted) = (cluster(), Admitted::default());
+    add_child(&mut sim, "shop", "shop-a");
+    // The role of its author comes from the parent.
+    let receiver = Receiver {
+        name: "shop-a/team".into(),
+        stack: Some("shop-a".into()),
+        ..sim.state.receiver("shop/team").unwrap().clone()
+    };
+    put(&sim.state, &mut admitted, receiver);
+    sim.commit(admitted.txn);
+    assert!(!ask(&mut sim, "deploy:shop", "shop", 1).contains("check the name"));
+    assert_eq!(
+        Vec::from_iter(muted(&sim.state, sim.now).into_keys()),
+        ["shop-a/team", "shop/team"]
+    );
 }

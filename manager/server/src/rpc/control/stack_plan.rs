@@ -4,7 +4,7 @@ use manager_core::access::Sight;
 use manager_core::preview::{
     self, Effect, ObjectChange, Preview, Risk, RiskKind, StackRequest, Survival, TaskEffects, TasksByHost,
 };
-use manager_core::{Admitted, Refusal};
+use manager_core::{Admitted, Kind, Refusal};
 use model::access::Role;
 use model::object::Object;
 use proto::control as wire;
@@ -17,7 +17,7 @@ use super::shown::without_secrets;
 use super::{ControlRpc, RequestOrigin};
 use crate::leader::write_queue::WriteError;
 use crate::random::RandomIds;
-use crate::rpc::writes::ROLLBACK_STACK;
+use crate::rpc::writes::{DEPLOY, ROLLBACK_STACK};
 
 /// One preview is computed at a time, because it may keep a processor busy for seconds.
 static TURN: Semaphore = Semaphore::const_new(1);
@@ -47,6 +47,8 @@ impl ControlRpc {
                     services: stack.map(|stack| stack.services.iter().map(|s| s.name.clone()).collect()),
                     built: deploy.built.clone(),
                 };
+                origin.path = DEPLOY;
+                origin = origin.naming(Kind::Stack, [&asked.namespace]);
                 (
                     asked,
                     Some(self.unless_stale(deploy, &origin, Self::deploy_decision)?),

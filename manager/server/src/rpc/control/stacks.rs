@@ -70,18 +70,14 @@ impl ControlRpc {
         request: wire::DeployStackRequest,
         origin: &RequestOrigin,
     ) -> Result<Decision, Status> {
-        let (stack, birth, rights) = (request.stack.as_ref(), request.birth, origin.rights.clone());
-        let name = stack.map(|stack| stack.namespace.clone()).unwrap_or_default();
-        // The console edits the files of the stack that it shows.
-        let is_edit = stack
-            .and_then(|stack| stack.source.as_ref())
-            .is_some_and(|source| source.is_edited);
+        let name = request
+            .stack
+            .as_ref()
+            .map(|stack| stack.namespace.clone())
+            .unwrap_or_default();
         let takes_steps = origin.client_level >= Some(model::Level::DEPLOY_STEPS);
         let mut deploy = self.decide_deploy(request, origin, takes_steps)?;
         Ok(Box::new(move |state, now, ids| {
-            Sight::new(state, &rights).require(Role::Deploy, Some(&name))?;
-            let edited = state.transient(&name).filter(|_| is_edit);
-            transients::check_birth(state, &name, edited.map_or(birth, |own| own.birth))?;
             let mut admitted = deploy(state, now, ids)?;
             transients::renew(state, &mut admitted, &name, now);
             Ok(admitted)
@@ -134,6 +130,14 @@ impl ControlRpc {
         };
         Ok(Box::new(move |state, now, ids| {
             Sight::new(state, &rights).require(Role::Deploy, Some(&stack.namespace))?;
+            // The console edits the files of the stack that it shows.
+            let is_edit = stack.source.as_ref().is_some_and(|source| source.is_edited);
+            let edited = state.transient(&stack.namespace).filter(|_| is_edit);
+            transients::check_birth(
+                state,
+                &stack.namespace,
+                edited.map_or(request.birth, |own| own.birth),
+            )?;
             let mut wanted = stack.clone();
             let mut warnings = admit::older_client::complete_deploy(state, client, &mut wanted)?;
             for spec in &mut wanted.services {
