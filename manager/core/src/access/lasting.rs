@@ -42,7 +42,9 @@ pub(super) fn of_following(state: &State, follow: &Follow) -> Option<Rights> {
 
 /// The tokens of all authors, and those from which they were made.
 pub fn needed_tokens(state: &State) -> BTreeSet<AccessId> {
-    let authors = (state.receivers().map(|own| &own.owner)).chain(state.follows().map(|own| &own.owner));
+    // A following whose change fails returns to its earlier author.
+    let followings = (state.follows()).chain(state.follows().filter_map(|own| own.earlier.as_deref()));
+    let authors = (state.receivers().map(|own| &own.owner)).chain(followings.map(|own| &own.owner));
     let line = |author: &Actor| {
         std::iter::successors(author.token, |id| state.token(*id)?.parent).take(1 + ANCESTORS_MAX)
     };

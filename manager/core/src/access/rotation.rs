@@ -76,8 +76,10 @@ fn consequences(state: &State, name: &str, earlier: &BTreeSet<AccessId>, now: Ti
         let is_own = |author: &Actor| author.token.is_some_and(|id| earlier.contains(&id));
         let receivers =
             (state.receivers().filter(|own| is_own(&own.owner))).map(|own| format!("receiver {}", own.name));
-        let followings = (state.follows().filter(|own| is_own(&own.owner)))
-            .map(|own| format!("the following of {}", own.subject()));
+        let followings = (state
+            .follows()
+            .filter(|own| own.parent.is_none() && is_own(&own.owner)))
+        .map(|own| format!("the following of {}", own.subject()));
         let mut named = Vec::from_iter(followings.chain(receivers));
         let more = named.len().saturating_sub(NAMED_MAX);
         named.truncate(NAMED_MAX);

@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use model::object::{NodeDescription, NodeIdentity, Subject, Token, TokenDigest, TokenKind};
+use model::object::{
+    AccessEntry, Follow, FollowReport, FollowedRepository, NodeDescription, NodeIdentity, Subject, Token,
+    TokenDigest, TokenKind,
+};
 use model::spec::{PortSpec, Protocol, PublishMode, Route, ServiceSpec};
 use model::{AccessId, Level, NodeId, Timestamp};
 
@@ -10,7 +13,7 @@ use super::tokens::{INVITED_LIFETIME, PER_HOLDER_MAX, TOKENS_MAX};
 use super::*;
 use crate::admit::{self, Admitted, Refusal, Revival};
 use crate::orchestrate::tests::{Sim, spec};
-use crate::state::State;
+use crate::state::{Scratch, State, follow_id};
 
 const NOW: Timestamp = Timestamp(1_900_000_000_000);
 const HOUR: Duration = Duration::from_secs(3600);
@@ -551,4 +554,81 @@ fn a_receiver_outlasts_a_rotation_and_ends_with_the_new_id() {
     assert!(!super::tokens::is_same_token(&sim.state, None, Some(id(9))));
     sim.admit(revoke_tokens(&sim.state, &[id(3).to_string()]));
     assert_eq!(crate::notify::callable(&sim.state).count(), 0);
+}
+
+/// The token with this number makes `shop` follow its repository.
+fn follows(sim: &mut Sim, number: usize, repository: FollowedRepository) {
+    let mut wanted = Follow {
+        name: "shop".into(),
+        repository: Some(FollowedRepository {
+            url: "https://git.test/shop".into(),
+            ..repository
+        }),
+        interval: HOUR,
+        ..Follow::default()
+    };
+    wanted.owner.token = Some(id(number));
+    let rights = roles(&sim.state, id(number)).unwrap();
+    sim.admit(follow::follow_stack(Sight::new(&sim.state, &rights), wanted));
+}
+
+fn rotates(sim: &mut Sim, number: usize) -> String {
+    let rotated = rotate_token(&sim.state, &rotation(sim, Duration::ZERO), digest(number), NOW);
+    sim.admit(rotated).warnings.join("; ")
+}
+
+#[test]
+fn old_and_new_branches_deploy_after_rotations_until_the_token_is_revoked() {
+    let mut sim = cluster(&[token(1, "ci", TokenKind::Created)]);
+    follows(
+        &mut sim,
+        1,
+        FollowedRepository {
+            branches: "*".into(),
+            ..FollowedRepository::default()
+        },
+    );
+    let working = |state: &State| {
+        state
+            .follows()
+            .filter(|own| lasting::of_following(state, own).is_some())
+            .count()
+    };
+    for (number, branches) in [(2, "a"), (3, "a b")] {
+        let list = FollowReport::Branches(branches.split(' ').map(str::to_owned).collect());
+        let txn = follow::report(&sim.state, sim.state.follow(false, "shop").unwrap(), &list).txn;
+        sim.commit(txn);
+        let said = rotates(&mut sim, number);
+        assert!(said.contains("shop") && !said.contains("shop-a"), "{said}");
+        assert_eq!((valid(&sim, NOW).len(), working(&sim.state)), (1, number));
+        let new = roles(&sim.state, id(number)).unwrap();
+        assert!(new.has(model::access::Role::Deploy, Some("shop-a")));
+    }
+    sim.admit(revoke_tokens(&sim.state, &[id(3).to_string()]));
+    assert_eq!(working(&sim.state), 0);
+}
+
+#[test]
+fn a_rotation_keeps_the_author_to_whom_a_following_may_return() {
+    let mut sim = cluster(&[token(1, "ci", TokenKind::Created)]);
+    follows(&mut sim, 1, FollowedRepository::default());
+    let mut proven = sim.state.follow(false, "shop").unwrap().clone();
+    proven.deployed = "c1".into();
+    let mut scratch = Scratch::new(&sim.state);
+    scratch.put(
+        sim.state
+            .access_with(follow_id(false, "shop"), AccessEntry::Follow(Box::new(proven))),
+    );
+    sim.commit(scratch.into_txn());
+    rotates(&mut sim, 2);
+    follows(
+        &mut sim,
+        2,
+        FollowedRepository {
+            reference: "typo".into(),
+            ..FollowedRepository::default()
+        },
+    );
+    rotates(&mut sim, 3);
+    assert!(roles(&sim.state, id(1)).is_ok());
 }

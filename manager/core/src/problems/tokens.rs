@@ -36,11 +36,17 @@ fn expiring(state: &State, observed: &Observed<'_>, out: &mut Findings) {
         } else {
             "is valid only until"
         };
+        // An overlap must be shorter than the lifetime.
+        let overlap = if life >= Duration::from_secs(2 * 3600) {
+            " --keep-old 1h"
+        } else {
+            ""
+        };
         let raw = out.add(
             K::TokenExpires,
             object("token", name, None),
             format!("Token {name} {verb} {} UTC", end.date().format("%Y-%m-%d %H:%M")),
-            format!("rswarm token rotate --keep-old 1h {name}"),
+            format!("rswarm token rotate{overlap} {name}"),
         );
         raw.because("an administrator can rotate it, or remove it if nobody needs it");
         let stacks = token.grants.iter().filter_map(|grant| grant.stack.as_deref());
