@@ -6,7 +6,7 @@ use model::Level;
 use model::access::{Rights, Role};
 use model::object::NodeRole;
 use model::policy::{PolicySetting, VOLUME_OWNER_LABEL};
-use model::spec::{Mount, MountKind, STACK_LABEL, ServiceSpec, StackSpec};
+use model::spec::{Mount, MountKind, STACK_LABEL, ServiceSpec, StackSpec, TaskSpec};
 
 use super::check_write::is_same_for_policy;
 use super::neighbours::Neighbourhood;
@@ -29,7 +29,7 @@ use crate::state::{Kind, State, stack_of_service};
 /// namespace that the policy demands.
 ///
 /// # Errors
-/// [`Refusal`] if `allow_from` gets the name of a service that the user cannot see.
+/// [`Refusal`] if `allow_from` gets the name of a service that the user cannot see, or if the spec removes a demanded namespace.
 pub fn confine(
     state: &State,
     rights: &Rights,
@@ -57,9 +57,17 @@ pub fn confine(
     }
     // A restart or scaling must stay one.
     let is_same = stored.is_some_and(|stored| is_same_for_policy(&stored.spec, spec));
-    // A request to remove the namespace is refused later, and not ignored here.
-    let has_own_users = stored.is_some_and(|stored| stored.spec.task.own_users);
-    spec.task.own_users |= !is_same && !has_own_users && own_users::are_demanded(state, stack);
+    if !is_same
+        && !spec.task.own_users
+        && own_users::are_demanded(state, stack)
+        && rights.has(Role::Deploy, stack)
+    {
+        // Only a rollback may lose the namespace, so no new spec runs without it.
+        if stored.is_some_and(|stored| stored.spec.task.own_users) {
+            return Err(own_users::refusal(state, stack, &spec.name));
+        }
+        spec.task.own_users = true;
+    }
     if !is_confined(state, rights, stack) || !rights.has(Role::Deploy, stack) || is_same {
         return Ok(());
     }
@@ -91,7 +99,19 @@ pub fn confine_stack(state: &State, rights: &Rights, stack: &mut StackSpec) -> R
     let has_policy = is_confined(state, rights, name);
     for spec in &mut stack.services {
         spec.is_confined = false;
-        spec.task.own_users |= own_users::are_demanded(state, name);
+        // `--no-recreate` sends the stored spec of a service that it only scales.
+        let is_kept = stack
+            .starts
+            .as_ref()
+            .is_some_and(|starts| starts.kept.contains(&spec.name))
+            && service_named(state, &spec.name).is_some_and(|stored| {
+                spec.task
+                    == TaskSpec {
+                        force_update: 0,
+                        ..stored.spec.task.clone()
+                    }
+            });
+        spec.task.own_users |= !is_kept && own_users::are_demanded(state, name);
         if has_policy {
             confine(state, rights, name, spec)?;
         } else if let Some(stored) = service_named(state, &spec.name) {

@@ -51,17 +51,20 @@ pub(super) fn check(before: &State, txn: &Txn) -> Result<(), Refusal> {
             !old.spec.task.own_users || leaving.is_some_and(|spec| spec.task == new.spec.task)
         });
         if !had_host_users && !may_be_taken_back(before, new) {
-            let stack = before.family(stack).unwrap_or(NO_STACK);
-            return Err(Refusal::new(
-                RefusalKind::Policy,
-                format!(
-                    "E_POLICY: service {} would run without the user namespace that the policy of stack {stack} requires: deploy the wanted version from its files, or let an administrator run `rswarm policy require {stack} --userns host`",
-                    new.spec.name
-                ),
-            ));
+            return Err(refusal(before, stack, &new.spec.name));
         }
     }
     Ok(())
+}
+
+pub(super) fn refusal(state: &State, stack: Option<&str>, service: &str) -> Refusal {
+    let stack = state.family(stack).unwrap_or(NO_STACK);
+    Refusal::new(
+        RefusalKind::Policy,
+        format!(
+            "E_POLICY: service {service} would run without the user namespace that the policy of stack {stack} requires: deploy the wanted version from its files, or let an administrator run `rswarm policy require {stack} --userns host`"
+        ),
+    )
 }
 
 /// Names the services of a stack that have no namespace yet.

@@ -1,11 +1,13 @@
 //! No request, older client or unable node takes a user namespace away in silence.
 
+use model::access::Rights;
 use model::object::Object;
+use model::spec::Starts;
 use model::{Level, NodeId};
 
 use super::check_write_tests::{cluster, says, stack};
-use super::{PolicyChanges, update_policy};
-use crate::admit::older_client;
+use super::{PolicyChanges, confine_stack, update_policy};
+use crate::admit::{self, older_client};
 use crate::network::routes::service_named;
 use crate::orchestrate::tests::Sim;
 use crate::txn::{Action, Txn};
@@ -55,6 +57,44 @@ fn a_demand_holds_from_the_next_deploy_on_for_everybody() {
         assert_eq!(sim.state.policy("shop"), None);
         assert_eq!(sim.deploy_as(user, &shop), "");
         assert!(!web(&sim).0);
+    }
+}
+
+#[test]
+fn an_open_atomic_deploy_can_go_back_but_lets_no_new_spec_out() {
+    let (mut sim, mut shop) = (cluster(), stack("shop"));
+    assert_eq!(sim.deploy_as("admin", &shop), "");
+    sim.run(30);
+    let first = web(&sim).1;
+    sim.change_policy(&demand(true));
+    shop.services[0].task.own_users = true;
+    let deploy = admit::deploy_stack(&sim.state, shop, true, sim.now, &mut sim.ids);
+    sim.commit(sim.armed(deploy).unwrap().txn);
+    sim.run(30);
+    let said = sim.update_as("deploy:shop", "shop_web", |s| {
+        s.task.own_users = false;
+        s.task.container.env.push("A=1".into());
+    });
+    says(said, "without the user namespace");
+    assert_eq!(sim.roll_back_as("admin", first), "");
+    assert!(!web(&sim).0);
+}
+
+#[test]
+fn a_deploy_that_only_scales_replaces_no_task() {
+    let (mut sim, mut shop) = (cluster(), stack("shop"));
+    assert_eq!(sim.deploy_as("admin", &shop), "");
+    sim.change_policy(&demand(true));
+    shop.services[0] = (*service_named(&sim.state, "shop_web").unwrap().spec).clone();
+    shop.starts = Some(Starts {
+        kept: vec!["shop_web".into()],
+        ..Starts::default()
+    });
+    let admin = Rights(["admin"].iter().map(|grant| grant.parse().unwrap()).collect());
+    for is_changed in [false, true] {
+        shop.services[0].task.container.tty = is_changed;
+        confine_stack(&sim.state, &admin, &mut shop).unwrap();
+        assert_eq!(shop.services[0].task.own_users, is_changed);
     }
 }
 
