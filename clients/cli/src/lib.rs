@@ -97,6 +97,7 @@ pub async fn run_at_port(command: Command, address: &str) -> Result<u8, Fail> {
 
 /// The box keeps the code of the commands in this crate: an `async fn` is compiled again in each crate that awaits it.
 fn run_with(client: Client, command: Command) -> LocalBoxFuture<'static, Result<u8, Fail>> {
+    progress::note_start();
     Box::pin(async move { command::run(&client, *command.0).await })
 }
 

@@ -4,12 +4,13 @@ mod display;
 mod exit_code;
 mod followed;
 mod job;
+mod missing_files;
 pub(crate) mod own_change;
 mod reason;
 mod waiting;
 mod warned;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use model::ServiceId;
@@ -23,6 +24,7 @@ use tonic::Streaming;
 pub(crate) use display::ProgressOutput;
 pub(crate) use exit_code::{FAILED, INTERRUPTED, ROLLED_BACK, TIMED_OUT};
 pub(crate) use followed::{Target, last_rollout};
+pub(crate) use missing_files::note_start;
 pub(crate) use waiting::{OnCrashes, Waited};
 pub(crate) use warned::note_warned;
 
@@ -94,7 +96,6 @@ pub(crate) async fn wait_with_needs(
     waiting.needs = needs;
     // The nodes matter only for a project, or after a task has been told to stop.
     let (mut nodes, mut has_asked) = (None, false);
-    let mut warned = BTreeSet::new();
     let (mut silence_ends, mut takeover_ends): (Option<Instant>, Option<Instant>) = (None, None);
     let interrupted = tokio::signal::ctrl_c();
     tokio::pin!(interrupted);
@@ -110,7 +111,7 @@ pub(crate) async fn wait_with_needs(
                     nodes = watch_nodes(client).await;
                     waiting.apply_nodes(&next_nodes(&mut nodes).await);
                 }
-                warn_of_missing_files(&changed, event.snapshot, &mut warned);
+                missing_files::warn(&changed, event.snapshot);
                 waiting.apply(event.snapshot, changed, &removed)?;
             }
             changed = next_nodes(&mut nodes), if nodes.is_some() => waiting.apply_nodes(&changed),
@@ -136,28 +137,6 @@ pub(crate) async fn wait_with_needs(
         let end = |known: Option<Instant>, time: Duration| known.unwrap_or_else(|| Instant::now() + time);
         silence_ends = waiting.awaited_host().map(|_| end(silence_ends, SILENCE_MAX));
         takeover_ends = waiting.takeover_patience().map(|time| end(takeover_ends, time));
-    }
-}
-
-/// Names each task once that has just started without the files that it should have taken over.
-fn warn_of_missing_files(changed: &[Object], is_snapshot: bool, warned: &mut BTreeSet<model::TaskId>) {
-    /// A task may start before the watch begins. An older status belongs to an earlier command.
-    const RECENT: Duration = Duration::from_secs(10);
-    let now = model::Timestamp(client::time::now_ns() / 1_000_000);
-    for object in changed {
-        if let Object::Task(task) = object
-            && task.files_from.is_some()
-            && task.has_started()
-            && !task.has_earlier_files()
-            && warned.insert(task.id)
-            && (!is_snapshot || now.since(task.status.at) < RECENT)
-        {
-            crate::render::warn(&format!(
-                "{} has started without the files that its last container wrote outside volumes, because its node does not have them: `rswarm service ps {}` shows where that container ran",
-                task.name(),
-                task.service_name
-            ));
-        }
     }
 }
 
