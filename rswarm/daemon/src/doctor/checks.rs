@@ -118,6 +118,8 @@ pub(super) struct NodeFacts {
     pub(super) is_degraded: bool,
     /// Whether the node is a manager that the quorum cannot count on.
     pub(super) lacks_vote: bool,
+    /// Whether the daemon of the node has failed its trial of a user namespace.
+    pub(super) cannot_map_users: bool,
 }
 
 /// Result of a check.
@@ -199,6 +201,7 @@ pub(super) fn judge(facts: &Facts) -> Vec<Finding> {
     if let DaemonFacts::Member(member) = &facts.daemon {
         findings.extend(member.proxy_problems.as_deref().map(routes));
         findings.push(nodes(&member.nodes));
+        findings.extend(member.nodes.as_deref().ok().and_then(own_users));
         findings.extend(member.problems.as_deref().map(status));
     }
     findings
@@ -234,6 +237,14 @@ fn daemon(facts: &DaemonFacts) -> Option<Finding> {
         }
         DaemonFacts::Member(_) => ok("daemon", "it answers, and is in a cluster"),
     })
+}
+
+fn own_users(nodes: &[NodeFacts]) -> Option<Finding> {
+    let unable = nodes.iter().filter(|node| node.cannot_map_users).take(NAMED_MAX);
+    let names = Vec::from_iter(unable.map(|node| node.name.as_str())).join(", ");
+    let detail = format!("user namespaces do not work on {names}");
+    let advice = "if services need them, remove the cause that the daemon there has logged, and restart it";
+    (!names.is_empty()).then(|| bad("userns", Verdict::Warning, detail, advice))
 }
 
 fn apparmor(profile: &Result<&str, String>) -> Finding {
@@ -574,6 +585,14 @@ mod tests {
 
     fn node(facts: &mut Facts) -> &mut NodeFacts {
         &mut member(facts).nodes.as_mut().unwrap()[0]
+    }
+
+    #[test]
+    fn a_node_without_user_namespaces_is_named() {
+        let mut facts = good();
+        node(&mut facts).cannot_map_users = true;
+        let found = judge(&facts).into_iter().find(|f| f.check == "userns");
+        assert!(found.unwrap().detail.contains("h2"));
     }
 
     #[test]

@@ -167,6 +167,7 @@ async fn listed_nodes(channel: Channel, own: &str) -> Result<Vec<(NodeFacts, Opt
             name: format!("{} ({address})", node.description.hostname),
             state: Some(node.status.state),
             is_closed: false,
+            cannot_map_users: node.description.cannot_map_users,
             is_degraded: !node.status.unreached.is_empty(),
             lacks_vote: node.spec.role == NodeRole::Manager && !votes,
         };
