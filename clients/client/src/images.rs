@@ -241,14 +241,20 @@ pub async fn share_login<E: CallError>(
     login: &RegistryAuth,
 ) -> Result<(), E> {
     let image = ImageRef::parse(image);
-    let name = match service.labels.get(STACK_LABEL) {
-        Some(stack) if client.info().await?.level >= Level::ACCESS.number() => {
+    let level = client.info().await?.level;
+    let stack = service
+        .labels
+        .get(STACK_LABEL)
+        .filter(|_| level >= Level::ACCESS.number())
+        .cloned();
+    let name = match &stack {
+        Some(stack) => {
             for container in service.task.containers_mut() {
                 container.labels.insert(STACK_LABEL.to_owned(), stack.clone());
             }
             image.login_secret_of(stack)
         }
-        _ => image.login_secret(),
+        None => image.login_secret(),
     };
     let secret = SecretSpec {
         data: proto::stored_login::encode(login, &name, &image),
@@ -285,8 +291,22 @@ pub async fn share_login<E: CallError>(
         );
         return Err(Status::failed_precondition(text).into());
     }
-    client.remove(Kind::Secret, secret.name.clone(), false).await?;
-    client.create(wanted()).await.map(drop)
+    // An older manager cannot replace it in one step.
+    if level < Level::REPLACED_FILES.number() {
+        client.remove(Kind::Secret, secret.name.clone(), false).await?;
+        return client.create(wanted()).await.map(drop);
+    }
+    let request = StoreRegistryLoginRequest {
+        is_for_cluster: stack.is_none(),
+        stack: stack.unwrap_or_default(),
+        registry: image.registry().into(),
+        username: login.username.clone(),
+        password: login.password.clone(),
+        identity_token: login.identity_token.clone(),
+        registry_token: login.registry_token.clone(),
+    };
+    let stored = client.control().store_registry_login(request).await;
+    client.reply(stored).await.map(drop)
 }
 
 /// Stores the login of a stack in place of its earlier one, and returns the manager's warnings.
@@ -302,7 +322,8 @@ pub async fn store_login<E: CallError>(
         auth: Some(RegistryAuth {
             username: login.username.clone(),
             password: login.password.clone(),
-            ..RegistryAuth::default()
+            identity_token: login.identity_token.clone(),
+            registry_token: login.registry_token.clone(),
         }),
     };
     let mut host = client.host();

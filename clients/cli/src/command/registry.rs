@@ -407,6 +407,7 @@ pub(crate) async fn login(client: &Client, args: LoginArgs) -> Result<u8, Fail> 
             registry,
             username,
             password,
+            ..StoreRegistryLoginRequest::default()
         };
         for warning in images::store_login(client, login).await? {
             render::warn(&warning);

@@ -42,6 +42,7 @@ pub(super) async fn save(visit: Visit, fields: FormFields) -> Response {
         registry: registry(fields.get("registry")),
         username: fields.get("username").into(),
         password: fields.exact("password").into(),
+        ..StoreRegistryLoginRequest::default()
     };
     let result =
         html! { p { "The stack " (request.stack) " has the new login for " (request.registry) "." } };

@@ -1,4 +1,4 @@
-//! The calls that replace a secret, a config, or the login of a stack for a registry.
+//! The calls that replace a secret, a config, or the login for a registry.
 
 use manager_core::access::{self, Sight};
 use manager_core::{Kind, admit};
@@ -42,8 +42,15 @@ pub(super) async fn file(
     }))
 }
 
+/// Absent: the login is that of the cluster. A forgotten name must not mean that.
+fn stack_of(request: &wire::StoreRegistryLoginRequest) -> Option<&str> {
+    (!request.is_for_cluster).then_some(request.stack.as_str())
+}
+
 fn login_secret(request: &wire::StoreRegistryLoginRequest) -> Result<SecretSpec, Status> {
-    check_name("stack", &request.stack).map_err(|why| Status::invalid_argument(why.to_string()))?;
+    if let Some(stack) = stack_of(request) {
+        check_name("stack", stack).map_err(|why| Status::invalid_argument(why.to_string()))?;
+    }
     let image = format!("{}/image", request.registry);
     let image = ImageRef::parse(&image);
     // Docker Hub would get the password for a host without a dot or a port.
@@ -52,17 +59,16 @@ fn login_secret(request: &wire::StoreRegistryLoginRequest) -> Result<SecretSpec,
             "no image can name this registry: write it as HOST.DOMAIN or HOST:PORT",
         ));
     }
-    if request.username.is_empty() || request.password.is_empty() {
-        return Err(Status::invalid_argument(
-            "a login needs a username and a password",
-        ));
+    if request.password.is_empty() && request.identity_token.is_empty() && request.registry_token.is_empty() {
+        return Err(Status::invalid_argument("a login needs a password or a token"));
     }
     let login = RegistryAuth {
         username: request.username.clone(),
         password: request.password.clone(),
-        ..RegistryAuth::default()
+        identity_token: request.identity_token.clone(),
+        registry_token: request.registry_token.clone(),
     };
-    let name = image.login_secret_of(&request.stack);
+    let name = stack_of(request).map_or_else(|| image.login_secret(), |stack| image.login_secret_of(stack));
     Ok(SecretSpec {
         data: proto::stored_login::encode(&login, &name, &image),
         name,
@@ -78,10 +84,10 @@ pub(super) async fn login(
     let secret = login_secret(&request)?;
     let (rights, origin) = (
         origin.rights.clone(),
-        origin.naming(Kind::Stack, [&request.stack]),
+        origin.naming(Kind::Stack, (!request.is_for_cluster).then_some(&request.stack)),
     );
     let written = manager.write(origin, move |state, now, ids| {
-        Sight::new(state, &rights).require(Role::Deploy, Some(&request.stack))?;
+        Sight::new(state, &rights).require(Role::Deploy, stack_of(&request))?;
         admit::level::has(state, model::Level::ACCESS, "the registry logins of stacks")?;
         admit::renew_login(state, secret.clone(), now, ids)
     });
@@ -91,6 +97,25 @@ pub(super) async fn login(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_login_of_the_cluster_keeps_its_tokens() {
+        let request = wire::StoreRegistryLoginRequest {
+            is_for_cluster: true,
+            registry: "r.test".into(),
+            identity_token: "i".into(),
+            registry_token: "r".into(),
+            ..Default::default()
+        };
+        let secret = login_secret(&request).unwrap();
+        let login = proto::stored_login::decode(&secret.data, "r.test/a")
+            .unwrap()
+            .unwrap();
+        assert_eq!(
+            [secret.name, login.identity_token, login.registry_token],
+            ["registry-login.r.test", "i", "r"]
+        );
+    }
 
     #[test]
     fn a_login_is_stored_only_for_the_stack_and_the_registry_that_were_named() {
@@ -111,6 +136,7 @@ mod tests {
                 registry: registry.into(),
                 username: "u".into(),
                 password: password.into(),
+                ..Default::default()
             };
             let name = login_secret(&request).ok().map(|secret| secret.name);
             assert_eq!(name.as_deref(), wanted, "{stack} {registry}");
