@@ -12,6 +12,7 @@ mod guard;
 mod live;
 mod receipts;
 mod routes;
+mod stops;
 mod view;
 mod visit;
 

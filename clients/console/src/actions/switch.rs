@@ -1,6 +1,5 @@
 //! Stops and starts the services of a stack.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,11 +7,10 @@ use axum::http::StatusCode;
 use maud::{Markup, html};
 use model::access::Role;
 use model::object::Service;
-use parking_lot::Mutex;
-use tokio::task::AbortHandle;
 
 use crate::error::PageError;
 use crate::form::FormFields;
+use crate::stops;
 use crate::view::actions::{ActionOrder, quoted};
 use crate::view::stack::runs_once;
 use crate::view::{parts, volume};
@@ -20,9 +18,6 @@ use crate::visit::Daemon;
 
 /// Longest time that the answer waits for a stop. The page of the stack shows the rest.
 const STOP_WAIT: Duration = Duration::from_secs(4);
-
-/// The last stop of each stack. A stop is a series of calls, which a closed tab must not interrupt.
-static STOPS: Mutex<BTreeMap<String, AbortHandle>> = Mutex::new(BTreeMap::new());
 
 /// The services of a stack, without the jobs of `compose run`.
 async fn members(daemon: &Daemon, stack: &str) -> Result<Vec<Arc<Service>>, PageError> {
@@ -47,16 +42,6 @@ fn names(services: &[Arc<Service>]) -> Vec<String> {
     services.iter().map(|service| service.spec.name.clone()).collect()
 }
 
-/// Cancels the running stop of a stack, and puts `next` in its place.
-fn replace_stop(stack: &str, next: Option<AbortHandle>) {
-    let mut stops = STOPS.lock();
-    if let Some(earlier) = stops.remove(stack) {
-        earlier.abort();
-    }
-    stops.retain(|_, stop| !stop.is_finished());
-    stops.extend(next.map(|stop| (stack.to_owned(), stop)));
-}
-
 pub(super) async fn stop_form(daemon: &Daemon, order: &ActionOrder) -> Result<Markup, PageError> {
     let services = names(&members(daemon, &order.reference).await?);
     let facts = [("Services", volume::links("services", &services))];
@@ -71,13 +56,14 @@ pub(super) async fn stop(
 ) -> Result<Vec<String>, PageError> {
     fields.confirm_name(stack)?;
     let (services, own) = (names(&members(daemon, stack).await?), daemon.clone());
-    let work = tokio::spawn(async move { client::stack::stop(&own, &services).await });
-    replace_stop(stack, Some(work.abort_handle()));
+    let work = stops::begin(stack, async move { client::stack::stop(&own, &services).await });
     match tokio::time::timeout(STOP_WAIT, work).await {
         // Some services may have stopped, so the page must not say that nothing was changed.
         Ok(Ok(result)) => result.map_err(|error| PageError::new(StatusCode::BAD_GATEWAY, error.message)),
         Ok(Err(_)) => Ok(vec!["A later start or stop has replaced this one.".into()]),
-        Err(_) => Ok(vec!["Tasks are still ending. If the stack stays partly stopped, look at their nodes, and press Stop again.".into()]),
+        Err(_) => Ok(vec![
+            "Tasks are still ending. If the stop fails, this page shows why.".into(),
+        ]),
     }
 }
 
@@ -109,6 +95,6 @@ pub(super) async fn start(
     for name in &chosen {
         order.arguments += &format!(" {}", quoted(name.strip_prefix(&prefix).unwrap_or(name)));
     }
-    replace_stop(&order.reference, None);
+    stops::cancel(&order.reference);
     client::stack::start(daemon, &chosen).await
 }
