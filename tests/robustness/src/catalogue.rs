@@ -18,6 +18,7 @@ const TABLES: &[&[Action]] = &[
     steps::pod::STEPS,
     steps::chart::STEPS,
     steps::on_call::STEPS,
+    steps::registry::STEPS,
     faults::daemon::FAULTS,
     faults::host::FAULTS,
     faults::network::FAULTS,

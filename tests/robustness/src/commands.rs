@@ -27,7 +27,7 @@ const EXCUSED: &[(&str, &[&str])] = &[
     ("It needs the data of Docker, which the hosts lack. The move from Compose has its own scenario.", &["migrate compose", "migrate volume"]),
     ("It needs no daemon, or makes hosts of its own.", &["oci", "demo"]),
     ("It needs a server that the hosts lack: ssh, a registry, an authority or a provider of logins.", &[
-        "swarm add", "swarm upgrade", "login", "pull", "push", "image pull", "image push", "compose push", "route renew", "issuer", "grant",
+        "swarm add", "swarm upgrade", "pull", "push", "image pull", "image push", "compose push", "route renew", "issuer", "grant",
     ]),
     ("It changes one container or the images of one host. The simulation of single containers and the tests of one host cover that.", &[
         "create", "rename", "update", "attach", "cp", "commit",

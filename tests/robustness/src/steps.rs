@@ -9,6 +9,7 @@ pub(crate) mod ledger;
 pub(crate) mod on_call;
 pub(crate) mod pod;
 pub(crate) mod project;
+pub(crate) mod registry;
 pub(crate) mod routes;
 pub(crate) mod tenant;
 pub(crate) mod volumes;
