@@ -269,6 +269,9 @@ pub(crate) fn only_its_branch_or_its_time_ends_a_stack(bed: &Bed) -> Outcome {
     contains(&bed.ok(1, &format!("{follow} pre"))?, "stack pre-cart has commit")?;
     bed.ok(1, &format!("{up} --expires 1h --parent pre -p pre-7"))?;
     contains(&bed.ok(1, "stack ls")?, "with the branch try/cart")?;
+    let diff = up.replace("up --build -f", "stack diff --compose --build -c");
+    let compared = bed.types(1, &format!("{diff} pre-7"))?;
+    equal(&compared.all(), matches!(compared.code, Some(0 | 5)), true)?;
 
     // Mistakes of the user, of a branch and of the server.
     bed.refused(

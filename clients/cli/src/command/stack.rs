@@ -6,7 +6,7 @@ pub(super) mod args;
 mod atomic;
 mod chart_args;
 mod config;
-mod expiry;
+pub(super) mod expiry;
 pub(super) mod follow;
 mod follow_args;
 mod history;

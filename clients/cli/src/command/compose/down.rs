@@ -13,6 +13,7 @@ use super::deployed::{Deployed, Member};
 use super::lifecycle::{names, stop_members, warn};
 use crate::client::{Client, Fail};
 use crate::command::help_headings;
+use crate::command::stack::expiry::birth_of;
 use crate::command::stack::outcome::print_change;
 use crate::command::stack::removal::{self, PurgeArgs};
 use crate::command::stack::terminal::Terminal;
@@ -91,6 +92,7 @@ pub(crate) async fn run(
             change_origin: args.change_origin,
             prune: args.remove_orphans,
             is_dry_run: args.dry_run,
+            birth: Box::pin(birth_of(client, name)).await,
             ..DeployOptions::default()
         };
         let (machine, out) = (stack::Machine::of_process()?, Terminal::default());

@@ -265,7 +265,8 @@ pub(crate) struct DeployMode {
 
 impl ChangeArgs {
     /// Returns the options for a command that only compares, and so may compare across readings.
-    pub(super) fn for_any_reading(self) -> Self {
+    pub(super) fn for_any_reading(mut self) -> Self {
+        self.expiry.only_compares = true;
         Self {
             change_reading: true,
             ..self

@@ -17,6 +17,9 @@ pub(super) struct ExpiryArgs {
     /// Give the stack that expires the grants, policy, quota and logins of NAME; its own name must begin with NAME-
     #[arg(long, value_name = "NAME", requires = "expires", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     parent: Option<String>,
+    /// Whether the command only compares, and so need not say how the stack ends.
+    #[arg(skip)]
+    pub(super) only_compares: bool,
 }
 
 impl ExpiryArgs {
@@ -26,14 +29,13 @@ impl ExpiryArgs {
 
     /// Claims the name, and returns the birth of its stack; 0 without `--expires`. A dry run only looks it up.
     pub(super) async fn claim(&self, client: &Client, stack: &str, is_dry_run: bool) -> Result<u64, Fail> {
+        if self.only_compares {
+            return Ok(birth_of(client, stack).await);
+        }
         let Some(expires) = self.expires else { return Ok(0) };
         super::atomic::require_results(client, "--expires").await?;
         if is_dry_run {
-            let all = transients(client).await?;
-            return Ok(all
-                .iter()
-                .find(|own| own.name == stack)
-                .map_or(0, |own| own.birth));
+            return Ok(birth_of(client, stack).await);
         }
         let request = ClaimStackRequest {
             stack: stack.to_owned(),
@@ -42,6 +44,14 @@ impl ExpiryArgs {
         };
         Ok(client.follows().claim_stack(request).await?.into_inner().birth)
     }
+}
+
+/// The birth of a stack; 0 if it lasts. Also 0 without an answer, as from an older manager: the leader refuses a wrong birth.
+pub(crate) async fn birth_of(client: &Client, stack: &str) -> u64 {
+    let all = transients(client).await.unwrap_or_default();
+    all.iter()
+        .find(|own| own.name == stack)
+        .map_or(0, |own| own.birth)
 }
 
 /// The stacks that end by themselves.
