@@ -81,5 +81,6 @@ fn is_new_version(object: &PlannedObject, name: &str) -> bool {
     };
     // A stopped service has no task to replace.
     old.spec.name == name
-        && (object.effect() == PlannedEffect::Replace || old.spec.task.container != new.spec.task.container)
+        && (object.effect() == PlannedEffect::Replace
+            || old.spec.task.containers().ne(new.spec.task.containers()))
 }
