@@ -140,7 +140,7 @@ impl NamedService {
         }
         if client.cluster().await?.level < Level::RECONNECTS {
             return Err(Status::failed_precondition(format!(
-                "E_LEVEL: the container of service {} needs feature level {} to join or leave a network: change the compose file, or upgrade all hosts and run `rswarm swarm update --level newest`",
+                "E_LEVEL: service {} needs feature level {} to join or leave a network: change the compose file, or upgrade all hosts and run `rswarm swarm update --level newest`",
                 self.service.spec.name,
                 Level::RECONNECTS
             )));
