@@ -20,7 +20,7 @@ use super::{
 use crate::network::routes::authorities;
 use crate::orchestrate::shortfall::{has_ended, has_failed_for_good};
 use crate::orchestrate::{is_paused_by_failure, lost_restart, names_other_restart, revision, stop_timeout};
-use crate::state::migrations::interrupted_by;
+use crate::state::migrations::{interrupted_by, is_awaited};
 use crate::state::{
     Kind, Scratch, State, is_used_by_handover, references_of_service, refers_to, user_of_object,
 };
@@ -218,6 +218,35 @@ pub fn deploy_stack_in_its_reading(
             "stack {name} has the {was} dialect, and a deploy with the {is} dialect {effect}: `rswarm stack diff{flag}` shows each field. Deploy with {keep} to keep the dialect, or add {change}"
         ),
     ))
+}
+
+/// Checks a deploy of the stack `name` that a user sends. A preview only warns, and a commit waits instead.
+///
+/// # Errors
+/// [`Refusal`] if it replaces a running service of a Compose project whose completion another one awaits.
+pub fn check_migrations_go_on(state: &State, name: &str, deploy: &Admitted) -> Result<(), Refusal> {
+    if state
+        .stack(name)
+        .is_none_or(|stack| stack.reading() != Reading::Compose)
+        || state.release(name).is_some()
+    {
+        return Ok(());
+    }
+    // A removal is asked for, as by `down SERVICE`.
+    let changes = deploy
+        .txn
+        .actions
+        .iter()
+        .filter(|action| matches!(action, Action::Put(_)));
+    let mut cut = changes.filter_map(|action| interrupted_by(state, action));
+    let Some(job) = cut.find(|job| is_awaited(state, &job.spec.name)) else {
+        return Ok(());
+    };
+    let job = job.spec.name.as_str();
+    let key = job.strip_prefix(&format!("{name}_")).unwrap_or(job);
+    Err(Refusal::not_now(format!(
+        "stack {name} was not changed: service {job} has not finished its run, and this deploy would interrupt it. Deploy again after its end. If it hangs, first run `rswarm compose -p {name} stop {key}`, and check its data for half-done work"
+    )))
 }
 
 /// Whether a stack has had a deploy or a service. A secret that was created in advance gives it no reading.

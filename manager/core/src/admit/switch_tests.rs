@@ -59,6 +59,24 @@ fn publishing(name: &str, published: u16) -> ServiceSpec {
 }
 
 #[test]
+fn the_refusal_of_a_port_says_how_an_exited_service_frees_it() {
+    for image in ["exit", "a"] {
+        let (mut sim, mut holder) = (sim(), publishing("web", 8080));
+        holder.task.container.image = image.into();
+        holder.task.restart.condition = RestartCondition::None;
+        holder.labels.insert(model::spec::STACK_LABEL.into(), "st".into());
+        up(&mut sim, &[holder]);
+        let next = StackSpec {
+            namespace: "next".into(),
+            services: vec![publishing("next_web", 8080)],
+            ..StackSpec::default()
+        };
+        let why = deploy_stack(&sim.state, next, false, sim.now, &mut sim.ids).unwrap_err();
+        assert_eq!(why.to_string().contains("compose stop"), image == "exit", "{why}");
+    }
+}
+
+#[test]
 fn a_stopped_service_holds_no_port_and_starts_when_it_is_free() {
     let mut sim = sim();
     let published = |sim: &Sim| crate::assignments::endpoints(&sim.state, sim.web()).ports.len();

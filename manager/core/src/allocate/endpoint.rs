@@ -154,7 +154,7 @@ pub(crate) fn port_rivals<'a>(
 pub(crate) fn check_ports_free(state: &State, service: &Service) -> Result<(), EndpointError> {
     for port in &service.endpoint.ports {
         if let Some(user) = holder(state, &service.spec, service.id, port) {
-            return Err(taken(&service.spec, port, user, true));
+            return Err(taken(state, &service.spec, port, user, true));
         }
         if port.mode == PublishMode::Ingress
             && !service.holds_ports(state.level())
@@ -177,14 +177,26 @@ pub(crate) fn check_ports_free(state: &State, service: &Service) -> Result<(), E
     Ok(())
 }
 
-/// The error for a port that `holder` has. Only a service that `takes_turns` with it gets the advice to stop it.
-fn taken(spec: &ServiceSpec, port: &PortSpec, holder: &Service, takes_turns: bool) -> EndpointError {
+/// The error for a port that `holder` has. Only a service that `takes_turns` with it gets the advice to stop it while it runs.
+fn taken(
+    state: &State,
+    spec: &ServiceSpec,
+    port: &PortSpec,
+    holder: &Service,
+    takes_turns: bool,
+) -> EndpointError {
+    let mut tasks = state.tasks_of_service(holder.id).peekable();
+    let has_exited = tasks.peek().is_some() && tasks.all(|t| t.status.state.is_terminal());
+    let stop_frees = state.level() >= Level::FREED_PORTS && holder.spec.labels.contains_key(STACK_LABEL);
     EndpointError::Taken {
         service: spec.name.clone(),
         port: port.published,
         protocol: port.protocol,
         holder: holder.spec.name.clone(),
         way_out: match (takes_turns, holder.is_stopped || holder.is_ended_one_off()) {
+            (_, false) if has_exited && stop_frees => {
+                "it has exited, but keeps its ports until `rswarm compose stop SERVICE` in its project. Run that, or choose another port"
+            }
             (true, false) => "stop it first, or choose another port",
             (_, true) => "raise the feature level with `rswarm swarm update --level newest`",
             (false, false) => "choose another port",
@@ -271,7 +283,7 @@ pub(crate) fn endpoint(
     for port in &ports {
         check_not_of_cluster(state, spec, port)?;
         if holds_ports && let Some(holder) = holder(state, spec, id, port) {
-            return Err(taken(spec, port, holder, are_related(spec, &holder.spec)));
+            return Err(taken(state, spec, port, holder, are_related(spec, &holder.spec)));
         }
     }
     for at in 0..ports.len() {

@@ -8,10 +8,14 @@ use crate::txn::Action;
 
 /// Whether a task is meant to end: it belongs to a job, or another service waits for its completion.
 pub(crate) fn runs_once(state: &State, task: &Task) -> bool {
-    let dependents = state.dependents(&task.service_name).into_iter();
+    task.iteration > 0 || is_awaited(state, &task.service_name)
+}
+
+/// Whether another service waits for the completion of the service `name`.
+pub(crate) fn is_awaited(state: &State, name: &str) -> bool {
+    let dependents = state.dependents(name).into_iter();
     let mut wishes = (dependents.filter_map(|id| state.service(id))).flat_map(|s| &s.spec.task.depends_on);
-    task.iteration > 0
-        || wishes.any(|d| d.service == task.service_name && d.condition == DependencyCondition::Completed)
+    wishes.any(|d| d.service == name && d.condition == DependencyCondition::Completed)
 }
 
 /// Jobs with a schedule do not count, because they may never rest.

@@ -259,6 +259,35 @@ fn both_deploys_name_an_interrupted_migration() {
 }
 
 #[test]
+fn a_deploy_of_a_project_replaces_no_running_migration() {
+    let project = |step: &str| {
+        let mut stack = files(step);
+        stack.reading = model::spec::Reading::Compose;
+        for service in &mut stack.services {
+            service.task.container.mounts.clear();
+        }
+        stack
+    };
+    for (first, second, is_refused) in [
+        ("a,a,job,runs:a", "a,b,job", true),
+        ("a,a,job,runs:a", "b,a,job,runs:a", false),
+        ("a,a,job,runs:a", "a,a", false),
+        ("a,none,job,runs:a", "a,none,job", false),
+        ("a,a,job", "a,b,job", false),
+    ] {
+        let mut sim = Sim::new(1);
+        sim.write_at(Level::OURS);
+        let made = admit::deploy_stack(&sim.state, project(first), true, sim.now, &mut sim.ids);
+        sim.commit(made.unwrap().txn);
+        sim.run(30);
+        let next = admit::deploy_stack(&sim.state, project(second), true, sim.now, &mut sim.ids);
+        let refusal = admit::check_migrations_go_on(&sim.state, "shop", &next.unwrap()).err();
+        let found = refusal.map(|why| why.to_string().contains("compose -p shop stop job`"));
+        assert_eq!(found, is_refused.then_some(true), "{first} {second}");
+    }
+}
+
+#[test]
 fn a_removed_writer_does_not_return_to_the_data_of_a_later_version() {
     let state = after("a,a,writes slow,b,writes,brief crash,none,prune,atomic").state;
     assert_eq!(state.stack("shop").unwrap().result(3).unwrap().result, RolledBack);

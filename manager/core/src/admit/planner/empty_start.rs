@@ -65,7 +65,7 @@ pub(super) fn check(case: &ProjectCase<'_>) -> Vec<String> {
             reasons.extend(half_restored(case, &mounted));
         }
         // A job often writes each result to a new folder.
-        if has_claims(new) && !new.mode.is_job() {
+        if !new.mode.is_job() {
             let own = data.iter().filter(|was| was.service.name == new.name);
             reasons.extend(own.filter_map(|was| changed_subpath(was, &had, &mounted)));
         }
@@ -205,7 +205,7 @@ fn changed_subpath(was: &DataPlace<'_>, had: &[DataPlace<'_>], mounted: &[DataPl
     let new = after.iter().find(|folder| !before.contains(folder))?;
     (!after.contains(&old)).then(|| {
         format!(
-            "service {service} has the data of {target} in the folder {} of volume {volume}, and would start with its folder {} instead. Keep the earlier subPath; or stop the service, move the files, and add --start-empty, which deletes nothing",
+            "service {service} has the data of {target} in the folder {} of volume {volume}, and would start with its folder {} instead. Keep the earlier subpath; or stop the service, move the files, and add --start-empty, which deletes nothing",
             old.display(),
             new.display()
         )

@@ -411,12 +411,12 @@ fn one_refusal_has_all_reasons_and_each_option_takes_its_own_away() {
 }
 
 #[test]
-fn a_workload_gets_another_folder_of_its_claim_only_on_request() {
+fn a_service_gets_another_folder_of_its_volume_only_on_request() {
     let world = with_backup(1);
-    let request = |folder: &str| {
+    let request = |folder: &str, namespace: &str| {
         let mut stack = world.request(&world, |service| service.role == 0);
         let workload = &mut stack.services[0];
-        workload.discovery.namespace = "default".into();
+        workload.discovery.namespace = namespace.into();
         if let MountKind::Volume { subpath, .. } = &mut workload.task.container.mounts[0].kind {
             *subpath = folder.into();
         }
@@ -429,13 +429,15 @@ fn a_workload_gets_another_folder_of_its_claim_only_on_request() {
         ("a", "a", false, false),
         ("a", "b", true, false),
     ] {
-        let mut sim = Sim::new(2);
-        deploy(&mut sim, request(old));
-        let mut stack = request(new);
-        stack.starts_empty = starts_empty;
-        let refusal = deploy_stack(&sim.state, stack, false, sim.now, &mut sim.ids).err();
-        let found = refusal.map(|why| why.to_string().contains("the earlier subPath"));
-        assert_eq!(found, is_refused.then_some(true), "{old} to {new}");
+        for namespace in ["default", ""] {
+            let mut sim = Sim::new(2);
+            deploy(&mut sim, request(old, namespace));
+            let mut stack = request(new, namespace);
+            stack.starts_empty = starts_empty;
+            let refusal = deploy_stack(&sim.state, stack, false, sim.now, &mut sim.ids).err();
+            let found = refusal.map(|why| why.to_string().contains("the earlier subpath"));
+            assert_eq!(found, is_refused.then_some(true), "{namespace}: {old} to {new}");
+        }
     }
 }
 
