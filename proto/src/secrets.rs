@@ -249,7 +249,7 @@ classify! {
         repeated_version, owner, job, tally, is_asleep, is_stopped, started_at_ms, oldest_revision, route_handovers, earlier_authorities, login_moves,
         restart_version, stop_timeout, is_health_rule_known, unbudgeted_version, has_added_replicas, shared_ports, named_copies: nothing
     }
-    types::ManualGuard { route, is_login }
+    types::ManualGuard { route, is_login, value, replaced, is_written, has_moved }
     types::StopTimeout { grace_ns, spec_version }
     types::NameVip { name, network, ip }
     types::LoginMove { is_of_route, name, url, earlier_url, earlier_service, earlier_headers, has_failed }

@@ -149,7 +149,13 @@ pub(crate) fn retire(scratch: &mut Scratch, key: Key) {
 /// the next revision or removed stack becomes too old.
 pub(crate) fn forget_unneeded(scratch: &mut Scratch, now: Timestamp) -> Option<Timestamp> {
     let mut removed: Vec<_> = (scratch.stacks())
-        .filter_map(|s| Some((s.removed_at()?, s.id, s.manual_guards.is_empty())))
+        .filter_map(|s| {
+            Some((
+                s.removed_at()?,
+                s.id,
+                s.manual_guards.iter().all(|g| g.value.is_empty()),
+            ))
+        })
         .collect();
     removed.sort_unstable();
     for (newer, (at, id, may_expire)) in removed.into_iter().rev().enumerate() {

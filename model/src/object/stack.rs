@@ -50,13 +50,21 @@ pub struct Stack {
     pub home: Option<crate::NodeId>,
 }
 
-/// A login or `allow` that a command has added to a route.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+/// A login or `allow` that a command has given to a route.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ManualGuard {
     /// Name of the route.
     pub route: String,
     /// Whether it is the login of the route, and not its `allow`.
     pub is_login: bool,
+    /// Its setting, as a text for comparisons; empty: a command has removed it since the last deploy.
+    pub value: String,
+    /// The settings that commands have replaced, oldest first. Files with one of them are out of date.
+    pub replaced: Vec<String>,
+    /// Whether deployed files have the setting, so that later ones may have any other.
+    pub is_written: bool,
+    /// Whether a route with another name has taken over the guard. The record then binds only its own name.
+    pub has_moved: bool,
 }
 
 /// One change of a stack. It stores what the change replaced, so the managers find an earlier stack by undoing the

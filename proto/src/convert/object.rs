@@ -30,9 +30,11 @@ checked_messages! {
     c: m::NamedCopies, w::NamedCopies { origin, task, earlier };
     c: m::CopyOrigin, w::CopyOrigin { node, folder, owner, paths };
     c: m::CopiedPath, w::CopiedPath { companion, source, target, is_folder, keeps_access };
+    c: m::RenewedCopy, w::RenewedCopy { service, revision, path, files, is_signalled };
+    c: m::RenewedFile, w::RenewedFile { target, data, uid, gid, mode };
     c: m::CopyRenewal, w::CopyRenewal { origin, revisions, taken_back; stored_at: stored_at_ms };
 
-    g: m::ManualGuard, w::ManualGuard { route, is_login };
+    g: m::ManualGuard, w::ManualGuard { route, is_login, value, replaced, is_written, has_moved };
     s: m::Service, w::Service {
         id, meta, owner, spec, spec_version, previous_spec, previous_version, repeated_version, history, update, scaled, job,
         is_asleep, is_stopped, restart_version, stop_timeout, is_health_rule_known, unbudgeted_version, has_added_replicas, shared_ports,

@@ -336,7 +336,7 @@ fn is_variant_of(known: &ServiceSpec, present: &ServiceSpec, spec: &ServiceSpec)
             .get(STACK_LABEL)
             .map(|stack| (STACK_LABEL.to_owned(), stack.clone())),
     );
-    routes::guards::copy(&routes::guards::of_spec(spec), present, &mut known);
+    routes::guards::copy_shared(spec, present, &mut known);
     known == *spec || {
         routes::keep(&mut known, present);
         known == *spec

@@ -265,7 +265,7 @@ pub fn take_back(
     restore(state, &mut change, &objects, &parting, &mut spec);
     let kept_guards = Vec::from_iter(spec.services.iter_mut().filter_map(|own| {
         let present = service_named(state, &own.name)?;
-        guards::keep_in_rollback(state, present, own)
+        guards::keep_in_rollback(state, present, own, &[])
     }));
     let guard_note = kept_guards
         .first()

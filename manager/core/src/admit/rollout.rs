@@ -8,6 +8,7 @@ use model::{Level, Timestamp};
 use super::service::{named, resolve};
 use super::{Admitted, Refusal, dependencies, level};
 use crate::allocate;
+use crate::network::routes::guards;
 use crate::orchestrate::{drop_prepared, revision};
 use crate::state::{Scratch, State};
 use crate::traffic::judge::{Ruling, Verdict, judged_rollout};
@@ -53,6 +54,16 @@ pub fn rollback_service(
 ) -> Result<Admitted, Refusal> {
     let service = named(state, reference, expected)?;
     super::route::check_rollback(state, service, to)?;
+    if to.is_none()
+        && !service.is_between_specs()
+        && let Some(earlier) = &service.previous_spec
+        && guards::is_only_difference(state, service, earlier)
+    {
+        let name = &service.spec.name;
+        return Err(Refusal::invalid(format!(
+            "service {name} was not rolled back: its last change only set a login or `allow`, which a rollback keeps. To go further back, choose a revision from `rswarm service history {name}` for `rswarm service rollback --to`. To drop the guard, replace its route with --route-rm and --route-add of `rswarm service update`"
+        )));
+    }
     let mut kept = None;
     let mut admitted = go_back(
         state,

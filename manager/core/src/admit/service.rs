@@ -433,8 +433,9 @@ pub(super) fn change(
             || spec.logins != old.logins
         {
             warnings.push(format!(
-                "service {}: its rollout is incomplete, so the new routes, logins and allow_from belong to the present revision: a rollback or an abort can take them back",
-                spec.name
+                "service {}: its rollout is incomplete, so the new routes, logins and allow_from belong to the present revision: a rollback or an abort can take them back{}",
+                spec.name,
+                if scratch.level() >= Level::MANUAL_GUARDS { ", but keeps a login or `allow` that a command has added to a route" } else { "" }
             ));
         }
         scratch.edit_service(id, |s| {

@@ -75,6 +75,7 @@ pub(super) fn deploy_part(
     level::require_all(state, &what, model::level_needs::of_reading(stack.reading))?;
     super::reach::check_deploy(state, &stack)?;
     super::claim_sizes::apply(state, &mut stack);
+    super::manual_guards::restore_secrets(state, &mut stack);
     externals(state, &stack)?;
     super::releases::admit(state, &mut stack)?;
     let left_behind = super::planner::admit_deploy(state, &mut stack, prune)?;
@@ -501,7 +502,13 @@ impl<'a> StackUpdate<'a> {
             )?;
             self.warnings.extend(lost);
         }
-        super::manual_guards::settle(self.state, &mut self.scratch, &namespace, &stack.opens_routes)?;
+        super::manual_guards::settle(
+            self.state,
+            &mut self.scratch,
+            &namespace,
+            &sent,
+            &stack.opens_routes,
+        )?;
         if let Some(facts) = &stack.facts {
             super::first_home::choose(&mut self.scratch, &facts.services);
         }

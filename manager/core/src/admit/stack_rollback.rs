@@ -13,7 +13,8 @@ use model::{Level, NetworkId, Timestamp};
 
 use super::secrets_and_configs::has_same_content;
 use super::stack::{StackUpdate, with_files_by_name};
-use super::{Admitted, Refusal, RefusalKind, generated_secrets, hook_jobs, level};
+use super::{Admitted, Refusal, RefusalKind, generated_secrets, hook_jobs, level, manual_guards};
+use crate::network::routes::{guards, service_named};
 use crate::stacks::{self, StackObjects};
 use crate::state::deploy_records::only_changes_rights;
 use crate::state::migrations::has_worked;
@@ -86,13 +87,21 @@ fn is_down(state: &State, stack: &Stack, revision: &StackRevision, later: &[Obje
 /// that does not, if both have the same workloads.
 fn before_last_change<'a>(state: &State, stack: &'a Stack) -> Option<&'a Arc<StackRevision>> {
     let mut past = stack.clone();
-    // The same files from a user with other rights are no new version.
+    // The same files from a user with other rights are no new version. Nor is a command that only sets guards.
     for (revision, changes) in past
         .history
         .iter_mut()
         .zip(stacks::changes_by_revision(state, stack))
     {
-        if revision.release.is_none() && !changes.is_empty() && changes.iter().all(only_changes_rights) {
+        let only_guards = !stack.manual_guards.is_empty()
+            && stack
+                .result(revision.number)
+                .is_some_and(|r| r.kind == RevisionKind::Other)
+            && changes
+                .iter()
+                .all(|c| manual_guards::only_guards(state, stack, c));
+        let only_rights = revision.release.is_none() && changes.iter().all(only_changes_rights);
+        if !changes.is_empty() && (only_guards || only_rights) {
             Arc::make_mut(revision).source_role = SourceRole::Reworded;
         }
     }
@@ -242,6 +251,12 @@ pub fn rollback_with(
     services.sort_by(|a, b| a.spec.name.cmp(&b.spec.name));
     for service in services {
         restore_service(&mut change, &objects, &service, &mut stack);
+    }
+    for spec in &mut stack.services {
+        let kept = service_named(state, &spec.name)
+            .and_then(|present| guards::keep_in_rollback(state, present, spec, &options.opens_routes));
+        change.scratch.occasion.bypasses_source |= kept.is_some();
+        change.warnings.extend(kept);
     }
     super::claim_sizes::keep_in_rollback(state, &mut stack);
     super::planner::admit_rollback(state, stack.clone(), number, &options.empty_folders)?;

@@ -1141,14 +1141,97 @@ fn files_drop_only_their_own_guards() {
             let answer = admit::deploy_stack(&sim.state, stack_of("s", next), true, sim.now, &mut sim.ids);
             assert_eq!(answer.is_err(), is_refused);
         }
-        for (named, is_refused) in [("h0.test", false), ("other.test", is_manual)] {
+        for (named, is_kept) in [("h0.test", false), ("other.test", is_manual)] {
             let options = admit::RollbackOptions {
                 opens_routes: vec![named.into()],
                 ..admit::RollbackOptions::default()
             };
-            let back = admit::rollback_with(&sim.state, "s", None, &options, sim.now, &mut sim.ids);
-            assert_eq!(back.is_err(), is_refused, "{named}");
+            let first = Some(model::object::StackPoint::Revision(1));
+            let back = admit::rollback_with(&sim.state, "s", first, &options, sim.now, &mut sim.ids);
+            let opens = back.unwrap().txn.actions.iter().any(
+                |action| matches!(action, Action::Put(Object::Service(s)) if s.spec.routes[0].allow.is_empty()),
+            );
+            assert_eq!(opens, !is_kept, "{named}");
         }
+    }
+}
+
+#[test]
+fn only_files_that_are_out_of_date_are_refused() {
+    // `a1` is the host a with the list 1, and `a0` has no list. `=` marks a command, and `!` files that are refused.
+    let route = |word: &str| {
+        let (host, list) = word.split_at(1);
+        let mut route = routes(&format!("{host}:80")).remove(0);
+        route.allow = Vec::from_iter((list != "0").then(|| format!("10.{list}.0.0/16").parse().unwrap()));
+        route
+    };
+    for steps in [
+        "a1 =a2 !a1 !b1 a3 !a0",
+        "a1 =a2 =a3 !a1 a3 a1",
+        "a1 =a0 =a2 !a1",
+        "a1 =a2 =a1 a1",
+        "a1 =a2 a2,b0 back !a1",
+        "a0 =a1 a1 b1 b1,c0 !b0 !a0,b1",
+    ] {
+        let mut sim = Sim::new(2);
+        for step in steps.split(' ') {
+            if step == "back" {
+                let back = admit::rollback_stack(&sim.state, "s", None, sim.now, &mut sim.ids);
+                sim.admit(back);
+                continue;
+            }
+            let mut web = routed("web", "a", &[]);
+            web.routes = step
+                .trim_start_matches(['=', '!'])
+                .split(',')
+                .map(route)
+                .collect();
+            if step.starts_with('=') {
+                sim.update(|s| s.routes.clone_from(&web.routes));
+            } else if step.starts_with('!') {
+                let answer = admit::deploy_stack(&sim.state, stack_of("s", web), true, sim.now, &mut sim.ids);
+                assert!(answer.is_err(), "{step} of {steps}");
+            } else {
+                deploy(&mut sim, vec![web]);
+            }
+        }
+    }
+}
+
+#[test]
+fn a_login_of_a_command_outlasts_a_bad_release_and_the_removal_of_its_stack() {
+    let login = |name: &str| Some(RouteAuth::Basic { secret: name.into() });
+    let files = |tag: &str, secret: &str| {
+        let mut web = routed("web", tag, &[80]);
+        web.routes[0].auth = login(secret);
+        stack_of("s", web)
+    };
+    let mut sim = Sim::new(2);
+    for tag in ["a", "b"] {
+        let mut stack = files(tag, "s_old");
+        stack.secrets = Vec::from(["s_old", "s_new"].map(|name| SecretSpec {
+            name: name.into(),
+            data: format!("{name}:$2y$05${}", ".".repeat(53)).into_bytes(),
+            ..SecretSpec::default()
+        }));
+        let decision = admit::deploy_stack(&sim.state, stack, true, sim.now, &mut sim.ids);
+        sim.admit(decision);
+        sim.run(60);
+    }
+    sim.update(|s| s.routes[0].auth = login("s_new"));
+    assert!(admit::rollback_service(&sim.state, "web", None, None, sim.now).is_err());
+    let back = admit::rollback_stack(&sim.state, "s", None, sim.now, &mut sim.ids);
+    sim.admit(back);
+    sim.run(60);
+    let mut written = files("a", "s_new");
+    assert!(sim.web().spec.task.images().eq(written.services[0].task.images()));
+    assert_eq!(sim.web().spec.routes[0].auth, login("s_new"));
+    let down = admit::remove_stacks(&sim.state, &["s".into()]);
+    sim.admit(down);
+    for (secret, returns) in [("s_old", false), ("s_new", true)] {
+        written.external_secrets = vec!["s_new".into(), secret.into()];
+        let answer = admit::deploy_stack(&sim.state, written.clone(), true, sim.now, &mut sim.ids);
+        assert_eq!(answer.is_ok(), returns, "{secret}");
     }
 }
 

@@ -164,7 +164,7 @@ pub(crate) fn roll_back(
         routes::keep(&mut spec, &service.spec);
         message = format!("{message}; the routes and ports stay as they are ({why})");
     }
-    let kept_guards = routes::guards::keep_in_rollback(scratch, &service, &mut spec);
+    let kept_guards = routes::guards::keep_in_rollback(scratch, &service, &mut spec, &[]);
     super::route_ports::bind_to_revision(scratch, &service, &mut spec);
     let mut warnings = routes::openings::between(&[&service.spec], &[&spec]);
     warnings.extend(kept_guards);

@@ -52,7 +52,7 @@ pub(crate) struct RollbackArgs {
     #[arg(long)]
     start_empty: bool,
     /// Let this route lose the login or allow that `rswarm service update` has given it (repeatable)
-    #[arg(long, value_name = "HOST[/PATH]")]
+    #[arg(long, value_name = "HOST[/PATH]", requires = "to")]
     open_route: Vec<String>,
     #[command(flatten)]
     preview: PreviewArgs,

@@ -1,25 +1,57 @@
-//! Finds the logins and `allow` that commands have added to routes, and keeps them in rollbacks that take no flag.
+//! Finds the logins and `allow` that commands have given to routes, and keeps them in rollbacks.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use model::Level;
-use model::object::{ManualGuard, Service};
+use model::object::{ManualGuard, Service, Stack};
 use model::spec::{Route, RouteAuth, RouteProtocol, ServiceSpec};
 
 use super::reach::RevisionRoutes;
 use crate::state::{State, stack_of_service};
 
-/// Whether a route leads to tasks without a guard of this kind.
-pub(crate) fn lacks(route: &Route, guard: &ManualGuard) -> bool {
-    route.redirect_to.is_empty() && !has_guard(route, guard.is_login)
+/// Guards by the name of their route, and by whether they are its login.
+pub(crate) type Guards = BTreeMap<(String, bool), ManualGuard>;
+
+fn place(guard: &ManualGuard) -> (String, bool) {
+    (guard.route.clone(), guard.is_login)
 }
 
-fn has_guard(route: &Route, is_login: bool) -> bool {
-    if is_login {
-        route.auth.is_some()
-    } else {
-        !route.allow.is_empty()
+pub(crate) fn by_place(all: impl IntoIterator<Item = ManualGuard>) -> Guards {
+    all.into_iter().map(|guard| (place(&guard), guard)).collect()
+}
+
+/// Whether a route leads to tasks with a setting that undoes the guard.
+pub(crate) fn lacks(route: &Route, guard: &ManualGuard) -> bool {
+    route.redirect_to.is_empty() && undoes(&value_of(route, guard.is_login), guard)
+}
+
+/// Whether a setting is empty, or the one from before a command. Any other setting is a new wish.
+pub(crate) fn undoes(value: &str, guard: &ManualGuard) -> bool {
+    value.is_empty() || (!guard.is_written && guard.replaced.iter().any(|old| old == value))
+}
+
+/// The login or `allow` of a route as a text; empty if it has none. The cluster stores these texts, so their form must stay.
+pub(crate) fn value_of(route: &Route, is_login: bool) -> String {
+    if !is_login {
+        let subnets = BTreeSet::from_iter(route.allow.iter().map(|net| net.trunc().to_string()));
+        return Vec::from_iter(subnets).join(", ");
     }
+    match &route.auth {
+        None => String::new(),
+        Some(RouteAuth::Basic { secret }) => basic_value(secret),
+        Some(RouteAuth::Forward { url, .. }) => format!("forward: {url}"),
+        Some(RouteAuth::Named { name }) => format!("login: {name}"),
+    }
+}
+
+fn basic_value(secret: &str) -> String {
+    format!("basic: {secret}")
+}
+
+/// Whether a secret has the users of a recorded login.
+pub(crate) fn needs_secret(stack: &Stack, secret: &str) -> bool {
+    let value = basic_value(secret);
+    stack.manual_guards.iter().any(|guard| guard.value == value)
 }
 
 /// The key of a guard in a file.
@@ -28,61 +60,79 @@ pub(crate) fn key_of(guard: &ManualGuard) -> &'static str {
 }
 
 /// Each guard of a spec, with its route.
-pub(crate) fn with_routes(spec: &ServiceSpec) -> Vec<(ManualGuard, &Route)> {
+fn with_routes(spec: &ServiceSpec) -> Vec<(ManualGuard, &Route)> {
     let mut all = Vec::new();
     for is_login in [true, false] {
-        let guarded = spec.routes.iter().filter(|route| has_guard(route, is_login));
-        all.extend(guarded.map(|route| {
-            (
-                ManualGuard {
-                    route: route.name(),
-                    is_login,
-                },
-                route,
-            )
-        }));
+        for route in &spec.routes {
+            let guard = ManualGuard {
+                route: route.name(),
+                is_login,
+                value: value_of(route, is_login),
+                ..ManualGuard::default()
+            };
+            if !guard.value.is_empty() {
+                all.push((guard, route));
+            }
+        }
     }
     all
 }
 
-/// All guards of a spec, whoever has added them.
-pub(crate) fn of_spec(spec: &ServiceSpec) -> BTreeSet<ManualGuard> {
-    with_routes(spec).into_iter().map(|(guard, _)| guard).collect()
+/// The route of a spec that has a guard, with whichever setting.
+pub(crate) fn route_of<'a>(spec: &'a ServiceSpec, guard: &ManualGuard) -> Option<&'a Route> {
+    spec.routes
+        .iter()
+        .find(|route| route.name() == guard.route && !value_of(route, guard.is_login).is_empty())
 }
 
-/// The recorded guards of a stack.
-pub(crate) fn of_stack(state: &State, name: &str) -> BTreeSet<ManualGuard> {
-    state
+/// All guards of a spec, whoever has added them.
+pub(crate) fn of_spec(spec: &ServiceSpec) -> Guards {
+    by_place(with_routes(spec).into_iter().map(|(guard, _)| guard))
+}
+
+/// The recorded guards of a stack, without the removed ones.
+pub(crate) fn of_stack(state: &State, name: &str) -> Guards {
+    let all = state
         .stack(name)
         .into_iter()
-        .flat_map(|stack| &stack.manual_guards)
-        .cloned()
-        .collect()
+        .flat_map(|stack| &stack.manual_guards);
+    by_place(all.filter(|guard| !guard.value.is_empty()).cloned())
 }
 
-/// The recorded guards that bind a service. Outside of stacks, each guard comes from a command.
-pub(crate) fn recorded(state: &State, service: &Service) -> BTreeSet<ManualGuard> {
-    match stack_of_service(service) {
+/// The guards that bind a service, whatever its present files say. Outside of stacks, each guard comes from a command.
+pub(crate) fn recorded(state: &State, service: &Service) -> Guards {
+    let mut all = match stack_of_service(service) {
         Some(stack) => of_stack(state, stack),
         None if state.level() >= Level::MANUAL_GUARDS => of_spec(&service.spec),
-        None => BTreeSet::new(),
+        None => Guards::new(),
+    };
+    for guard in all.values_mut() {
+        guard.is_written = false;
     }
+    all
 }
 
-/// Copies the `wanted` guards of `present` to the same routes of `spec`, where these lack them. Returns the copied ones.
-pub(crate) fn copy(
-    wanted: &BTreeSet<ManualGuard>,
+/// Gives `known` the guards that `spec` shares with `present`, as a rollback to it may do.
+pub(crate) fn copy_shared(spec: &ServiceSpec, present: &ServiceSpec, known: &mut ServiceSpec) {
+    let wanted = of_spec(spec);
+    copy(present, known, |guard, route| {
+        wanted.get(&place(guard)) == Some(guard)
+            && route.redirect_to.is_empty()
+            && value_of(route, guard.is_login) != guard.value
+    });
+}
+
+/// Copies the guards of `present` to the same routes of `spec`, where these need them. Returns the copied ones.
+fn copy(
     present: &ServiceSpec,
     spec: &mut ServiceSpec,
+    is_needed: impl Fn(&ManualGuard, &Route) -> bool,
 ) -> Vec<ManualGuard> {
     let mut copied = Vec::new();
-    for (guard, was) in with_routes(present)
-        .into_iter()
-        .filter(|(guard, _)| wanted.contains(guard))
-    {
+    for (guard, was) in with_routes(present) {
         let Some(route) = spec.routes.iter_mut().find(|route| {
-            lacks(route, &guard)
-                && route.name() == guard.route
+            route.name() == guard.route
+                && is_needed(&guard, route)
                 && !(guard.is_login && route.protocol == RouteProtocol::Tcp)
         }) else {
             continue;
@@ -102,15 +152,31 @@ pub(crate) fn copy(
     copied
 }
 
+/// Whether a rollback to `earlier` would change nothing, because the service keeps its guards.
+pub(crate) fn is_only_difference(state: &State, service: &Service, earlier: &ServiceSpec) -> bool {
+    let mut spec = earlier.clone();
+    spec.mode.clone_from(&service.spec.mode);
+    spec.is_confined = service.spec.is_confined;
+    keep_in_rollback(state, service, &mut spec, &[]).is_some() && spec == *service.spec
+}
+
 /// Keeps the recorded guards of a service in the `spec` of its rollback, and returns a sentence if that changes the spec.
-/// If a route cannot take a guard, as that of a label or of a wider path, all routes stay as they are.
-pub(crate) fn keep_in_rollback(state: &State, service: &Service, spec: &mut ServiceSpec) -> Option<String> {
-    let wanted = recorded(state, service);
-    let copied = copy(&wanted, &service.spec, spec);
-    let (present, earlier) = (with_routes(&service.spec), RevisionRoutes::of(spec));
-    let lost = wanted.iter().find(|guard| {
-        let serving = match present.iter().find(|(own, _)| own == *guard) {
-            Some((_, was)) => earlier.serving(was),
+/// If a route cannot take a guard, as that of a label or of a wider path, all routes stay as they are. The `opened` routes keep none.
+pub(crate) fn keep_in_rollback(
+    state: &State,
+    service: &Service,
+    spec: &mut ServiceSpec,
+    opened: &[String],
+) -> Option<String> {
+    let mut wanted = recorded(state, service);
+    wanted.retain(|_, guard| !opened.contains(&guard.route));
+    let copied = copy(&service.spec, spec, |own, route| {
+        wanted.get(&place(own)).is_some_and(|guard| lacks(route, guard))
+    });
+    let earlier = RevisionRoutes::of(spec);
+    let lost = wanted.values().find(|guard| {
+        let serving = match route_of(&service.spec, guard) {
+            Some(was) => earlier.serving(was),
             None => earlier.forwarding().find(|route| route.name() == guard.route),
         };
         serving.is_some_and(|route| lacks(route, guard))
