@@ -43,7 +43,7 @@ use crate::secret_drivers::{SecretDrivers, SecretSettings};
 use crate::session::{self, AnnouncedLeader, SessionContext, UsageMeter};
 use crate::tasks::{
     AssignmentCache, Attachments, GRACE_MAX, HealthReports, HostSettings, Resolvers, StartLimits,
-    StatusQueue, TaskContext, stop_containers,
+    StatusQueue, TaskContext, UnsentCopies, stop_containers,
 };
 use crate::volume_keeper::VolumeKeeper;
 use crate::volumes::{VolumeDrivers, Volumes};
@@ -248,6 +248,7 @@ impl Agent {
             kept_logs: KeptLogs::new(private(data("kept-logs"))?, config.logs),
             cache: AssignmentCache::new(data("assigned")),
             workers: TaskTracker::new(),
+            unsent_copies: UnsentCopies::default(),
             start_limits: StartLimits::default(),
             host: HostSettings {
                 keychain: keychain.clone(),
@@ -423,6 +424,7 @@ impl Agent {
             () = network.run() => {}
             () = tasks.ingress.run() => {}
             () = tasks.ingress.floating().run() => {}
+            () = tasks.unsent_copies.run(&tasks.images.manager) => {}
             () = tasks.cache.run() => {}
             () = tasks.kept_logs.run() => {}
             () = tasks.follow_resolvers() => {}

@@ -24,6 +24,7 @@ mod scratch;
 mod secret_values;
 mod status_queue;
 mod stop;
+mod unsent_copies;
 mod variables;
 mod volume_writers;
 mod volumes;
@@ -57,6 +58,7 @@ pub(crate) use host_shutdown::{GRACE_MAX, stop_containers};
 pub(crate) use resolvers::{Resolvers, file as resolver_file};
 pub(crate) use status_queue::StatusQueue;
 pub(crate) use stop::StopOptions;
+pub(crate) use unsent_copies::UnsentCopies;
 pub(crate) use volume_writers::PausedWriters;
 
 /// The workers of all tasks of this host.

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use model::NodeId;
 use model::spec::{Labels, Mount, NAME_MAX, Reading, STACK_LABEL, check_name, check_volume_name};
+pub(crate) use model::spec::{derived_name, short_hash};
 
 use crate::Files;
 use crate::compose::{ComposeFile, ComposeObject};
@@ -132,25 +133,4 @@ pub fn service_name(namespace: &str, key: &str) -> String {
         return derived_name(namespace, key);
     }
     name
-}
-
-/// As [`StackContext::derived_name`], for the stack `namespace`.
-pub(crate) fn derived_name(namespace: &str, text: &str) -> String {
-    let whole = format!("{namespace}_{text}");
-    let end = format!("-{}", short_hash(&whole));
-    let words = whole.split(|c: char| !c.is_ascii_alphanumeric() && !"._-".contains(c));
-    let mut name = words
-        .filter(|word| !word.is_empty())
-        .collect::<Vec<_>>()
-        .join("-");
-    name.truncate(NAME_MAX - end.len());
-    name + &end
-}
-
-/// Twelve digits of FNV-1a, whose values no new version of a library can change.
-pub(crate) fn short_hash(text: &str) -> String {
-    let hash = (text.bytes()).fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
-        (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
-    });
-    format!("{:012x}", hash & 0xffff_ffff_ffff)
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use model::spec::{
     CONFIG_MAX, ConfigRef, ContainerSpec, FileSpec, FileTarget, Labels, Mount, MountKind, PROJECT_FILE_LABEL,
-    SECRET_MAX, SecretRef, StackSpec, TmpfsMount,
+    SecretRef, StackSpec, TmpfsMount, is_private_copy,
 };
 use model::{ConfigId, SecretId};
 
@@ -14,7 +14,7 @@ use crate::{EntryKind, FolderEntry, ReadError};
 /// Most bytes of one mount.
 const MOUNT_BYTES_MAX: usize = CONFIG_MAX;
 /// Most files and folders of one mount. Each file is an object in the cluster and a mount in each container.
-const MOUNT_ENTRIES_MAX: usize = 100;
+const MOUNT_ENTRIES_MAX: usize = model::object::COPIED_ENTRIES_MAX;
 /// Most bytes of all mounts. The request with the whole stack must fit into one message of 4 MiB.
 const STACK_BYTES_MAX: usize = 2 << 20;
 /// Most files of all mounts.
@@ -72,8 +72,7 @@ impl Luggage {
             let path = format!("{source}{inner}");
             let path = stack.in_project(&path);
             let name = stack.derived_name(path);
-            // Users of the cluster can read a config, so a file that its owner keeps private becomes a secret.
-            let is_secret = entry.mode & 0o004 == 0 && (1..=SECRET_MAX).contains(&data.len());
+            let is_secret = is_private_copy(entry.mode, &data);
             self.contents
                 .insert(name.clone(), (path.to_owned(), is_secret, data));
             ProjectFile {

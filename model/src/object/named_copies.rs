@@ -1,7 +1,7 @@
 //! The paths from which a node renews the copied files of a project's service.
 
-use crate::spec::TaskSpec;
-use crate::{NodeId, Timestamp};
+use crate::spec::{CONFIG_MAX, TaskSpec};
+use crate::{NodeId, ServiceId, Timestamp};
 
 /// What an administrator has named in a deploy on a node. It is in no spec, so no request can set it and no task restarts for it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -53,4 +53,49 @@ pub struct CopyRenewal {
     pub taken_back: Vec<CopiedPath>,
     /// When the service got the stored copies. An empty folder that has not changed since then is the mount point of a missing disk.
     pub stored_at: Option<Timestamp>,
+}
+
+/// Most files and folders in one copied path.
+pub const COPIED_ENTRIES_MAX: usize = 100;
+
+/// All files of one path, as its node has given them to a container.
+#[derive(Clone, PartialEq, Eq)]
+pub struct RenewedCopy {
+    /// The service of the container.
+    pub service: ServiceId,
+    /// The number of the container's spec.
+    pub revision: u64,
+    /// The path.
+    pub path: CopiedPath,
+    /// Its files.
+    pub files: Vec<RenewedFile>,
+    /// Whether the program got a signal with them, which counts as a reload.
+    pub is_signalled: bool,
+}
+
+impl RenewedCopy {
+    /// The size of all contents.
+    pub fn bytes(&self) -> usize {
+        self.files.iter().map(|file| file.data.len()).sum()
+    }
+
+    /// Whether the files are within the limits of a deploy.
+    pub fn fits(&self) -> bool {
+        (1..=COPIED_ENTRIES_MAX).contains(&self.files.len()) && self.bytes() <= CONFIG_MAX
+    }
+}
+
+/// A file of a [`RenewedCopy`]. It may be secret.
+#[derive(Clone, PartialEq, Eq)]
+pub struct RenewedFile {
+    /// The absolute path in the container.
+    pub target: String,
+    /// The content.
+    pub data: Vec<u8>,
+    /// The owner.
+    pub uid: u32,
+    /// The group.
+    pub gid: u32,
+    /// The permission bits.
+    pub mode: u32,
 }

@@ -12,6 +12,34 @@ pub const STACK_LABEL: &str = "com.docker.stack.namespace";
 pub const PROJECT_FILE_LABEL: &str = "rswarm.project.file";
 /// Label of a config or secret with the path of its `file:`. Compose would mount that file, so a start renews the content.
 pub const FILE_PATH_LABEL: &str = "rswarm.project.path";
+/// Label of a copy that a node has renewed while a program may still use the earlier content. The next deploy replaces such a version.
+pub const UNLOADED_LABEL: &str = "rswarm.project.unloaded";
+
+/// Whether the copy of a file is a secret. Users of the cluster can read a config, so it must not be a file that its owner keeps private.
+pub fn is_private_copy(mode: u32, data: &[u8]) -> bool {
+    mode & 0o004 == 0 && (1..=super::SECRET_MAX).contains(&data.len())
+}
+
+/// A valid name for an object of a stack, from any text.
+pub fn derived_name(namespace: &str, text: &str) -> String {
+    let whole = format!("{namespace}_{text}");
+    let end = format!("-{}", short_hash(&whole));
+    let words = whole.split(|c: char| !c.is_ascii_alphanumeric() && !"._-".contains(c));
+    let mut name = words
+        .filter(|word| !word.is_empty())
+        .collect::<Vec<_>>()
+        .join("-");
+    name.truncate(super::NAME_MAX - end.len());
+    name + &end
+}
+
+/// Twelve digits of FNV-1a, whose values no new version of a library can change.
+pub fn short_hash(text: &str) -> String {
+    let hash = (text.bytes()).fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
+        (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
+    });
+    format!("{:012x}", hash & 0xffff_ffff_ffff)
+}
 
 /// Whether the config or secret with these labels is the copy of a file of the project.
 pub fn is_copied_file(labels: &Labels) -> bool {

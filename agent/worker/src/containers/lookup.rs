@@ -63,9 +63,9 @@ impl HostContainers {
     }
 
     /// Gives the running container of a task the present content of its copied files.
-    pub(crate) async fn renew_copies(&self, container: &str) {
+    pub(crate) async fn renew_copies(&self, container: &str, is_signalled: bool) {
         if let Some(view) = self.last_known_task(container) {
-            self.tasks.renew_copies(&view).await;
+            self.tasks.renew_copies(&view, is_signalled).await;
         }
     }
 

@@ -64,7 +64,7 @@ pub(super) async fn start(
     };
     let info = host.find(&start.container)?;
     if !start.attach {
-        host.containers.renew_copies(&info.id).await;
+        host.containers.renew_copies(&info.id, false).await;
     }
     let size = start.size.unwrap_or(w::Size { rows: 24, cols: 80 });
     let config = ExecConfig {

@@ -175,7 +175,7 @@ async fn change_task(
         Change::Kill(text) if is_running => {
             let signal = signal(&text)?.unwrap_or(SIGKILL);
             if signal != SIGKILL {
-                host.containers.renew_copies(&info.id).await;
+                host.containers.renew_copies(&info.id, true).await;
             }
             host.runtime.signal(&info.id, signal)
         }

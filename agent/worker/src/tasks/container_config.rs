@@ -671,7 +671,8 @@ fn translate_mount(
             mode: tmpfs.mode.unwrap_or(0o1777),
             uid: tmpfs.uid,
             gid: tmpfs.gid,
-            exec: tmpfs.exec,
+            // A copied folder may gain a script.
+            exec: tmpfs.exec || (mount.read_only && tmpfs.mode.is_some()),
         }),
         MountKind::Bind {
             source,

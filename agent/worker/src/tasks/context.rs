@@ -16,6 +16,7 @@ use super::host_facts::HostFacts;
 use super::host_resolver_copies;
 use super::resolvers::Resolvers;
 use super::status_queue::StatusQueue;
+use super::unsent_copies::UnsentCopies;
 use crate::blocking::with_permit;
 use crate::events::EventLog;
 use crate::images::Images;
@@ -60,6 +61,7 @@ pub(crate) struct TaskContext {
     pub(crate) logs: Arc<LogDelivery>,
     pub(crate) kept_logs: Arc<KeptLogs>,
     pub(crate) events: Arc<EventLog>,
+    pub(crate) unsent_copies: UnsentCopies,
     pub(crate) cache: AssignmentCache,
     /// The workers of all tasks. When the agent stops, each worker ends after its current step.
     pub(crate) workers: TaskTracker,

@@ -1,4 +1,5 @@
 //! Renews the copied files of a project's container from the folder on this node, before a start, an exec and a signal.
+//! The leader stores them, and the other nodes renew their containers from there.
 //!
 //! The managers say which paths an administrator has named. An entry that cannot be read keeps its copy, and holds no other back.
 
@@ -11,27 +12,29 @@ use std::path::Path;
 use std::time::Duration;
 
 use model::assignment::AssignmentSet;
-use model::object::{CopiedPath, CopyRenewal, Task};
+use model::object::{CopiedPath, CopyRenewal, RenewedCopy, RenewedFile, Task};
 use model::spec::{CONFIG_MAX, ContainerSpec};
 use runtime::FileMount;
 use rustix::fs::{Mode, OFlags, ResolveFlags};
 use tokio::sync::Semaphore;
 
-use super::container_files::{SECRETS_FOLDER, target_path};
+use super::container_files::{SECRETS_FOLDER, secrets_and_configs, target_path};
 use super::context::TaskContext;
+use super::described::Described;
 use crate::blocking::blocking;
 use crate::file_servers::{self, SHORT_PATIENCE};
 
 /// Longest wait for the files, and for the container that gets them.
 const WAIT_LIMIT: Duration = Duration::from_secs(3);
 /// Most files and folders in one path, as at a deploy.
-const ENTRIES_MAX: usize = 100;
-/// The bytes that the paths of a service share. These copies are not stored, so a path may outgrow the limit of a deploy.
+const ENTRIES_MAX: usize = model::object::COPIED_ENTRIES_MAX;
+/// The bytes that the paths of a service share. A path may outgrow the limit of a deploy, and is then not stored.
 const BYTES_MAX: usize = 8 << 20;
 /// The threads that may wait for a disk.
 static THREADS: Semaphore = Semaphore::const_new(16);
 
 /// The present files of one path.
+#[derive(Clone)]
 pub(super) struct PresentCopy {
     path: CopiedPath,
     files: Vec<FileMount>,
@@ -56,20 +59,79 @@ impl PresentCopy {
     }
 }
 
+/// The files of a path, in the order of their names.
+fn files_at(path: &CopiedPath, files: &[FileMount]) -> Vec<FileMount> {
+    let mut found = Vec::from_iter(
+        files
+            .iter()
+            .filter(|file| Path::new(&file.target).starts_with(&path.target))
+            .cloned(),
+    );
+    found.sort_by(|a, b| a.target.cmp(&b.target));
+    found
+}
+
 impl TaskContext {
-    /// Reads the paths that this node renews for the container of `view`.
-    pub(super) async fn present_copies(&self, view: &Task, set: &AssignmentSet) -> Vec<PresentCopy> {
+    /// Tells the leader how `copy` changes the `stored` files of a container.
+    fn report_copy(&self, view: &Task, stored: &[FileMount], copy: &PresentCopy, is_signalled: bool) {
+        let mut present = stored.to_vec();
+        copy.clone().replace_in(&mut present);
+        let [was, files] = [stored, present.as_slice()].map(|all| {
+            Vec::from_iter(files_at(&copy.path, all).into_iter().map(|file| RenewedFile {
+                target: file.target,
+                data: file.content,
+                uid: file.uid,
+                gid: file.gid,
+                mode: file.mode,
+            }))
+        });
+        let is_stored = was == files;
+        let renewed = RenewedCopy {
+            service: view.service,
+            revision: view.spec_version,
+            path: copy.path.clone(),
+            files,
+            is_signalled,
+        };
+        if renewed.fits() {
+            self.unsent_copies.put(renewed, is_stored);
+        } else {
+            tracing::warn!(path = %copy.path.source, "a path is empty or too large, so other nodes keep its earlier copy: run `rswarm up`");
+        }
+    }
+
+    /// The copies for the container of `view`: from the folder if this node has it, and otherwise the stored ones.
+    pub(super) async fn present_copies(
+        &self,
+        view: &Task,
+        set: &AssignmentSet,
+        is_signalled: bool,
+    ) -> Vec<PresentCopy> {
         let renewal = set
             .services
             .get(&view.service)
             .and_then(|own| own.access.copy_renewal.clone());
-        let Some(renewal) = renewal
-            .filter(|own| view.node == Some(own.origin.node) && own.revisions.contains(&view.spec_version))
-        else {
+        let Some(renewal) = renewal.filter(|own| own.revisions.contains(&view.spec_version)) else {
             return Vec::new();
         };
         let (task, spec, companion) = (view.id, view.spec.clone(), view.viewed_name().to_owned());
-        in_time(move || {
+        // After its restart, an agent has no contents until a manager answers.
+        let stored = secrets_and_configs(&Described::of_task(view), set, &self.facts()).ok();
+        if view.node != Some(renewal.origin.node) {
+            let paths = renewal
+                .origin
+                .paths
+                .iter()
+                .filter(|path| path.companion == companion);
+            return Vec::from_iter(paths.filter_map(|path| {
+                Some(PresentCopy {
+                    path: path.clone(),
+                    files: files_at(path, stored.as_ref()?),
+                    kept: Vec::new(),
+                })
+            }));
+        }
+        let copies = in_time(move || {
             let paths = renewal.origin.paths.iter().filter(|path| path.companion == companion);
             Vec::from_iter(paths.filter_map(|path| {
                 read(&renewal, path, &spec.container).inspect_err(|error| {
@@ -77,15 +139,21 @@ impl TaskContext {
                 }).ok()
             }))
         })
-        .await
+        .await;
+        if let Some(stored) = &stored {
+            for copy in &copies {
+                self.report_copy(view, stored, copy, is_signalled);
+            }
+        }
+        copies
     }
 
     /// Renews the copies in the running container of `view`.
-    pub(crate) async fn renew_copies(&self, view: &Task) {
+    pub(crate) async fn renew_copies(&self, view: &Task, is_signalled: bool) {
         let Some(set) = self.cache.last_known() else {
             return;
         };
-        let copies = self.present_copies(view, &set).await;
+        let copies = self.present_copies(view, &set, is_signalled).await;
         if copies.is_empty() {
             return;
         }

@@ -542,7 +542,7 @@ impl Worker {
         let set = self.files();
         let holder = self.seat.as_ref().map(|seat| seat.holder);
         let hostname = self.earlier_hostname();
-        let copies = context.present_copies(&task, &set).await;
+        let copies = context.present_copies(&task, &set, false).await;
         let create = blocking(move || {
             let mut of = Described::of_task(&task);
             if let Some(name) = &hostname {

@@ -11,7 +11,7 @@ use model::ids::IdSource;
 use model::object::{CopiedPath, CopyOrigin, CopyRenewal, Key, NamedCopies, Object, ObjectKind, Service};
 use model::spec::{
     ConfigRef, ConfigSpec, ContainerSpec, FILE_PATH_LABEL, FileTarget, Labels, PROJECT_FILE_LABEL, SecretRef,
-    SecretSpec, ServiceSpec, StackOrigin, StackSource, StackSpec, is_copied_file,
+    SecretSpec, ServiceSpec, StackOrigin, StackSource, StackSpec, UNLOADED_LABEL, is_copied_file,
 };
 use model::{ConfigId, Level, SecretId, Timestamp};
 
@@ -84,6 +84,12 @@ struct CopiedMount<'a> {
 }
 
 impl CopiedMount<'_> {
+    /// Whether a deploy would replace its files.
+    fn needs_version(&self) -> bool {
+        let mut labels = self.deployed.values().map(|(_, content)| content.parts().2);
+        self.is_outdated() || (!self.on_disk.is_empty() && labels.any(|own| own.contains_key(UNLOADED_LABEL)))
+    }
+
     fn is_outdated(&self) -> bool {
         let [was, is] = [&self.deployed, &self.on_disk].map(|files| {
             files.iter().map(|(path, (target, content))| {
@@ -291,7 +297,9 @@ pub(super) fn record_paths(before: &State, scratch: &mut Scratch, sent: &StackSp
         let sources = source_of(before, &service).zip(sent.source.as_deref());
         let is_at_home = named.is_some() && sources.is_none_or(|(known, here)| known.has_place_of(here));
         if named != service.named_copies && (!is_same || is_at_home || sent.changes_origin) {
-            new_folders.extend(&folders(named.as_deref()) - &folders(service.named_copies.as_deref()));
+            if spec.one_off_of().is_none() {
+                new_folders.extend(&folders(named.as_deref()) - &folders(service.named_copies.as_deref()));
+            }
             scratch.edit_service(service.id, |s| s.named_copies = named);
         }
     }
@@ -479,7 +487,7 @@ pub fn switch_with_copies(
         if starts
             && !waits
             && is_at_origin(state, old, project)
-            && mounts.values().any(CopiedMount::is_outdated)
+            && mounts.values().any(CopiedMount::needs_version)
         {
             renew(scratch, old, &mounts, now, ids)?;
         }
@@ -508,7 +516,7 @@ fn renew(
     for (place, container) in spec.task.containers_mut().enumerate() {
         for (_, mount) in mounts
             .iter()
-            .filter(|((own, ..), mount)| *own == place && mount.is_outdated())
+            .filter(|((own, ..), mount)| *own == place && mount.needs_version())
         {
             replace_files(scratch, container, mount, now, ids)?;
         }
@@ -702,6 +710,68 @@ mod tests {
                 found.map(|own| format!("{} {} {}", own.folder, own.paths[0].source, own.paths[0].target));
             assert_eq!(found.as_deref(), wanted, "{row:?}");
             assert_eq!(sim.running()[0].id == task, image == "v1", "{row:?}");
+        }
+    }
+
+    /// Stores `files` as the folder `/conf`. Returns whether the leader takes them.
+    fn store(sim: &mut Sim, node: model::NodeId, files: &str, is_signalled: bool) -> bool {
+        let (task, words) = (
+            sim.running()[0].clone(),
+            files.split(' ').filter_map(|word| word.split_once('=')),
+        );
+        let files = words.map(|(name, data)| model::object::RenewedFile {
+            target: format!("/conf/{name}"),
+            data: data.into(),
+            uid: 0,
+            gid: 0,
+            mode: 0o444,
+        });
+        let copy = model::object::RenewedCopy {
+            service: task.service,
+            revision: task.spec_version,
+            path: renewal(sim).unwrap().origin.paths.remove(0),
+            files: files.collect(),
+            is_signalled,
+        };
+        let made = crate::admit::store_copy(&sim.state, node, &copy, sim.now, &mut sim.ids);
+        let is_taken = made.is_ok();
+        if is_taken {
+            sim.admit(made);
+            sim.run(30);
+        }
+        is_taken
+    }
+
+    #[test]
+    fn a_renewal_is_stored_without_a_new_task_or_revision() {
+        for row @ (node, files, is_signalled, content, next, stays) in [
+            (1, "a=3 b=2", true, "32", "a=3 b=2", true),
+            (1, "a=3 b=2", false, "32", "a=3 b=2", false),
+            (1, "a=3 c=4", true, "34", "a=1 b=2", false),
+            (2, "a=3 b=2", true, "12", "a=1 b=2", true),
+            (1, "a=3 ../c=4", true, "12", "a=1 b=2", true),
+            (1, "", true, "12", "a=1 b=2", true),
+        ] {
+            let mut sim = Sim::new(2);
+            sim.write_at(Level::NAMED_COPIES);
+            deploy(&mut sim, on_node("/st", "v1", "a=1 b=2", Some(0)));
+            let seen = |sim: &Sim| (sim.running()[0].id, sim.state.stack("st").unwrap().history.len());
+            let first = seen(&sim);
+            assert_eq!(
+                store(&mut sim, model::NodeId(node), files, is_signalled),
+                content != "12",
+                "{row:?}"
+            );
+            let task = sim.running()[0].clone();
+            let found = task
+                .spec
+                .configs()
+                .flat_map(|file| sim.state.config(file.id).unwrap().spec.data.clone());
+            assert_eq!(Vec::from_iter(found), content.as_bytes(), "{row:?}");
+            assert_eq!(seen(&sim), first, "{row:?}");
+            assert!(renewal(&sim).unwrap().taken_back.is_empty(), "{row:?}");
+            deploy(&mut sim, on_node("/st", "v1", next, Some(0)));
+            assert_eq!(sim.running()[0].id == first.0, stays, "{row:?}");
         }
     }
 

@@ -133,6 +133,9 @@ pub(super) fn next(
     changes: &[Change],
     occasion: &Occasion,
 ) -> Option<Stack> {
+    if occasion.is_renewal {
+        return None;
+    }
     let mut stack = after.stack_or_new(name);
     let asked = occasion.reading.as_ref().filter(|(of, _)| of == name);
     let reading = asked.map_or(stack.reading(), |(_, reading)| *reading);

@@ -5,7 +5,7 @@ use std::time::Duration;
 use manager_core::state::volumes::{other_holder, stopped_users};
 use manager_core::traffic::autoscale::TaskUsage;
 use manager_core::{State, admit};
-use model::object::Key;
+use model::object::{Key, RenewedCopy};
 use model::{Bytes, NanoCpus, NodeId};
 use proto::authz::Caller;
 use proto::convert::WireError;
@@ -168,6 +168,18 @@ impl Dispatcher for DispatcherRpc {
             move |state: &State, now, _: &mut RandomIds| Ok(admit::wake_service(state, service, now));
         cluster.writer.write(decide).await?;
         Ok(Response::new(wire::WakeReply {}))
+    }
+
+    async fn store_copy(&self, request: Request<wire::StoreCopyRequest>) -> RpcResult<wire::StoreCopyReply> {
+        let node = calling_node(&request)?;
+        let request = request.into_inner();
+        let cluster = self.manager.require_cluster()?;
+        cluster.dispatcher.sessions.check(node, &request.session)?;
+        let copy = RenewedCopy::try_from(request.copy.unwrap_or_default())?;
+        let decide =
+            move |state: &State, now, ids: &mut RandomIds| admit::store_copy(state, node, &copy, now, ids);
+        cluster.writer.write(decide).await?;
+        Ok(Response::new(wire::StoreCopyReply {}))
     }
 
     async fn end_floating_trial(
