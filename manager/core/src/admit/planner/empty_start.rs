@@ -203,7 +203,9 @@ fn changed_subpath(was: &DataPlace<'_>, had: &[DataPlace<'_>], mounted: &[DataPl
     let (before, after) = (folders(had), folders(mounted));
     let old = Path::new("/").join(was.subpath());
     let new = after.iter().find(|folder| !before.contains(folder))?;
-    (!after.contains(&old)).then(|| {
+    // Compose creates no subpath, so a folder beside the old one was prepared, as for a release.
+    let is_doubtful = has_claims(was.service) || new.starts_with(&old) || old.starts_with(new);
+    (is_doubtful && !after.contains(&old)).then(|| {
         format!(
             "service {service} has the data of {target} in the folder {} of volume {volume}, and would start with its folder {} instead. Keep the earlier subpath; or stop the service, move the files, and add --start-empty, which deletes nothing",
             old.display(),

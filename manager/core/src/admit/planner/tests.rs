@@ -429,7 +429,10 @@ fn a_service_gets_another_folder_of_its_volume_only_on_request() {
         ("a", "a", false, false),
         ("a", "b", true, false),
     ] {
-        for namespace in ["default", ""] {
+        for (namespace, is_refused) in [
+            ("default", is_refused),
+            ("", is_refused && (old, new) != ("a", "b")),
+        ] {
             let mut sim = Sim::new(2);
             deploy(&mut sim, request(old, namespace));
             let mut stack = request(new, namespace);
