@@ -278,7 +278,10 @@ fn unneeded_versions(state: &State) -> BTreeSet<Key> {
     let of_specs = of_services
         .chain(of_stacks)
         .flat_map(|spec| references_of_service(spec));
-    let mut used = of_specs.chain(state.tasks().flat_map(|task| references(&task.spec)));
+    let unloaded = state.services().filter_map(|s| s.unloaded_copies());
+    let mut used = of_specs
+        .chain(unloaded.flat_map(|own| references(&own.deployed)))
+        .chain(state.tasks().flat_map(|task| references(&task.spec)));
     while !unneeded.is_empty()
         && let Some(key) = used.next()
     {

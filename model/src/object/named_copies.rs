@@ -1,6 +1,8 @@
 //! The paths from which a node renews the copied files of a project's service.
 
-use crate::spec::{CONFIG_MAX, TaskSpec};
+use std::sync::Arc;
+
+use crate::spec::{CONFIG_MAX, ServiceSpec, TaskSpec};
 use crate::{NodeId, ServiceId, Timestamp};
 
 /// What an administrator has named in a deploy on a node. It is in no spec, so no request can set it and no task restarts for it.
@@ -12,6 +14,36 @@ pub struct NamedCopies {
     pub task: TaskSpec,
     /// The numbers of the revisions in the service's history that were named too. A rollback to their containers keeps the renewal.
     pub earlier: Vec<u64>,
+    /// The way back from the renewals that have made no revision.
+    pub unloaded: Option<UnloadedCopies>,
+}
+
+/// The containers of a service before and after such renewals. Only their secrets and configs count.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct UnloadedCopies {
+    /// With the files that a rollback brings back.
+    pub deployed: TaskSpec,
+    /// With the present files. The record says nothing about a spec with other ones.
+    pub renewed: TaskSpec,
+}
+
+impl UnloadedCopies {
+    /// Whether `task` has the renewed files.
+    pub fn is_about(&self, task: &TaskSpec) -> bool {
+        let [own, other] =
+            [&self.renewed, task].map(|spec| spec.containers().map(|c| (&c.secrets, &c.configs)));
+        own.eq(other)
+    }
+
+    /// A spec with the deployed files.
+    pub fn taken_back(&self, spec: &ServiceSpec) -> Arc<ServiceSpec> {
+        let mut spec = spec.clone();
+        for (is, was) in spec.task.containers_mut().zip(self.deployed.containers()) {
+            is.secrets.clone_from(&was.secrets);
+            is.configs.clone_from(&was.configs);
+        }
+        Arc::new(spec)
+    }
 }
 
 /// The originals of the copied files of a service.

@@ -260,6 +260,18 @@ impl Service {
             .is_some_and(|u| !matches!(u.state, UpdateState::Completed | UpdateState::RollbackCompleted))
     }
 
+    /// The renewals in the spec that have made no revision.
+    pub fn unloaded_copies(&self) -> Option<&super::UnloadedCopies> {
+        let record = self.named_copies.as_ref()?.unloaded.as_ref();
+        record.filter(|own| own.is_about(&self.spec.task))
+    }
+
+    /// The spec as histories keep it: without these renewals, which may be bad edits.
+    pub fn deployed_spec(&self) -> Arc<ServiceSpec> {
+        self.unloaded_copies()
+            .map_or_else(|| self.spec.clone(), |own| own.taken_back(&self.spec))
+    }
+
     /// Whether the incomplete update has brought further replicas. They never run the earlier spec.
     pub fn is_growing(&self) -> bool {
         self.has_added_replicas && self.is_between_specs()

@@ -27,7 +27,8 @@ checked_messages! {
     n: m::Node, w::Node { id, meta, spec, description, status, identity }
     write { manager: None };
 
-    c: m::NamedCopies, w::NamedCopies { origin, task, earlier };
+    c: m::NamedCopies, w::NamedCopies { origin, task, earlier, unloaded };
+    c: m::UnloadedCopies, w::UnloadedCopies { deployed, renewed };
     c: m::CopyOrigin, w::CopyOrigin { node, folder, owner, paths };
     c: m::CopiedPath, w::CopiedPath { companion, source, target, is_folder, keeps_access };
     c: m::RenewedCopy, w::RenewedCopy { service, revision, path, files, is_signalled };

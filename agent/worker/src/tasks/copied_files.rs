@@ -9,6 +9,7 @@ use std::io::{self, Read};
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use model::assignment::AssignmentSet;
@@ -56,6 +57,23 @@ impl PresentCopy {
                     .any(|new| at.starts_with(&new.target) || Path::new(&new.target).starts_with(at))
         });
         files.extend(self.files);
+    }
+}
+
+/// Gives a view the files of its task in `set`. After a stored renewal, that set lacks the earlier versions.
+pub(super) fn follow_stored_files(view: &mut Arc<Task>, set: &AssignmentSet) {
+    let name = view.viewed_name().to_owned();
+    let found = set.tasks.get(&view.id).and_then(|task| {
+        task.spec
+            .named_containers()
+            .find(|(own, ..)| name.is_empty() || *own == name)
+    });
+    if let Some((_, new, _)) = found
+        && (new.secrets != view.spec.container.secrets || new.configs != view.spec.container.configs)
+    {
+        let own = &mut Arc::make_mut(&mut Arc::make_mut(view).spec).container;
+        own.secrets.clone_from(&new.secrets);
+        own.configs.clone_from(&new.configs);
     }
 }
 

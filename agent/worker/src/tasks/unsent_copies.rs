@@ -27,12 +27,13 @@ pub(crate) struct UnsentCopies {
 
 impl UnsentCopies {
     /// Replaces an unsent renewal of the same path. That one may be on its way, so then even the stored files are sent.
-    pub(super) fn put(&self, copy: RenewedCopy, is_stored: bool) {
+    pub(super) fn put(&self, mut copy: RenewedCopy, is_stored: bool) {
         let mut queue = self.queue.lock();
         if let Some(old) = queue
             .iter_mut()
             .find(|own| own.service == copy.service && own.path == copy.path)
         {
+            copy.is_signalled |= old.is_signalled && old.files == copy.files;
             *old = copy;
         } else if !is_stored {
             queue.push_back(copy);

@@ -538,8 +538,9 @@ impl Worker {
     /// Creates the container. Returns whether it has mounts.
     async fn create(&self, image: Arc<image::Image>, namespace: NetworkNamespace) -> Result<bool, String> {
         let _counted = self.context.statuses.count_start();
-        let (context, task) = (self.context.clone(), self.task.clone());
+        let (context, mut task) = (self.context.clone(), self.task.clone());
         let set = self.files();
+        super::copied_files::follow_stored_files(&mut task, &set);
         let holder = self.seat.as_ref().map(|seat| seat.holder);
         let hostname = self.earlier_hostname();
         let copies = context.present_copies(&task, &set, false).await;

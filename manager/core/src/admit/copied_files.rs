@@ -288,6 +288,7 @@ pub(super) fn record_paths(before: &State, scratch: &mut Scratch, sent: &StackSp
                 earlier: before
                     .service(service.id)
                     .map_or_else(Vec::new, |old| named_revisions(before, old, service.spec_version)),
+                unloaded: service.unloaded_copies().cloned(),
             })
         });
         // A deploy from a clone that changes no container leaves the files to their folder.
@@ -355,6 +356,7 @@ fn named_after_update(state: &State, old: &Service, new: &Service) -> Option<Nam
         origin,
         task,
         earlier,
+        unloaded: new.unloaded_copies().cloned(),
     })
 }
 
@@ -533,6 +535,7 @@ fn renew(
                 origin,
                 task,
                 earlier,
+                unloaded: new.unloaded_copies().cloned(),
             }))
         });
     }
@@ -743,11 +746,13 @@ mod tests {
     }
 
     #[test]
-    fn a_renewal_is_stored_without_a_new_task_or_revision() {
+    fn a_renewal_is_stored_without_a_new_task() {
         for row @ (node, files, is_signalled, content, next, stays) in [
             (1, "a=3 b=2", true, "32", "a=3 b=2", true),
             (1, "a=3 b=2", false, "32", "a=3 b=2", false),
             (1, "a=3 c=4", true, "34", "a=1 b=2", false),
+            (1, "a=3 b=2", false, "32", "a=1 b=2", false),
+            (1, "a=1", false, "1", "a=1", false),
             (2, "a=3 b=2", true, "12", "a=1 b=2", true),
             (1, "a=3 ../c=4", true, "12", "a=1 b=2", true),
             (1, "", true, "12", "a=1 b=2", true),
@@ -762,16 +767,49 @@ mod tests {
                 content != "12",
                 "{row:?}"
             );
-            let task = sim.running()[0].clone();
-            let found = task
-                .spec
-                .configs()
-                .flat_map(|file| sim.state.config(file.id).unwrap().spec.data.clone());
-            assert_eq!(Vec::from_iter(found), content.as_bytes(), "{row:?}");
-            assert_eq!(seen(&sim), first, "{row:?}");
+            assert_eq!(stored(&sim), content.as_bytes(), "{row:?}");
+            let steps = usize::from(is_signalled && content != "12");
+            assert_eq!(seen(&sim), (first.0, first.1 + steps), "{row:?}");
             assert!(renewal(&sim).unwrap().taken_back.is_empty(), "{row:?}");
             deploy(&mut sim, on_node("/st", "v1", next, Some(0)));
             assert_eq!(sim.running()[0].id == first.0, stays, "{row:?}");
+        }
+    }
+
+    fn stored(sim: &Sim) -> Vec<u8> {
+        let task = sim.running()[0].clone();
+        let files = task.spec.configs().map(|file| sim.state.config(file.id).unwrap());
+        files.flat_map(|file| file.spec.data.clone()).collect()
+    }
+
+    #[test]
+    fn a_rollback_takes_back_the_edit_that_the_last_step_has_loaded() {
+        for row @ (files, is_signalled, image, is_of_stack, wanted) in [
+            ("a=3 b=2", false, "v1", true, "12"),
+            ("a=3 b=2", false, "v1", false, "12"),
+            ("a=1 c=4", false, "v1", true, "12"),
+            ("a=3 b=2", true, "v1", true, "12"),
+            ("a=3 b=2", true, "v2", true, "32"),
+            ("a=3 b=2", true, "v2", false, "32"),
+        ] {
+            let mut sim = Sim::new(2);
+            sim.write_at(Level::NAMED_COPIES);
+            deploy(&mut sim, on_node("/st", "v1", "a=1 b=2", Some(0)));
+            assert!(store(&mut sim, model::NodeId(1), files, is_signalled));
+            deploy(&mut sim, on_node("/st", image, files, Some(0)));
+            let back = if is_of_stack {
+                crate::admit::rollback_stack(&sim.state, "st", None, sim.now, &mut sim.ids)
+            } else {
+                crate::admit::rollback_service(&sim.state, "web", None, None, sim.now)
+            };
+            sim.admit(back);
+            sim.run(30);
+            assert_eq!(stored(&sim), wanted.as_bytes(), "{row:?}");
+            assert_eq!(
+                renewal(&sim).unwrap().taken_back.is_empty(),
+                wanted != "12",
+                "{row:?}"
+            );
         }
     }
 

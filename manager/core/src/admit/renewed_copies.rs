@@ -1,13 +1,16 @@
 //! Stores the files that the node of a project has given to a container, so that all nodes, deploys and rollbacks know them.
 //!
-//! A renewal changes the version that the service has. It makes no revision, and replaces no task.
+//! A renewal adds versions, and replaces no task. One that a signal has brought to the only task is a revision of the stack, as a restart
+//! with edited files is. Any other is unloaded: its versions do not become the current ones, and histories leave it out.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use model::ids::IdSource;
-use model::object::{CopiedPath, Key, Object, RenewedCopy, RenewedFile, Service};
+use model::object::{
+    CopiedPath, Key, Meta, Object, ObjectKind, RenewedCopy, Service, StoredFile, UnloadedCopies,
+};
 use model::spec::{
     ConfigRef, FileSpec, FileTarget, Labels, PROJECT_FILE_LABEL, STACK_LABEL, SecretRef, TaskSpec,
     UNLOADED_LABEL, derived_name, is_private_copy,
@@ -18,7 +21,7 @@ use super::secrets_and_configs::deploy;
 use super::{Admitted, Refusal, owner, validate};
 use crate::orchestrate::copied_mounts::{config_path, container_of, copy_renewal, secret_path};
 use crate::stacks;
-use crate::state::{Kind, Scratch, State, references, stack_of_service, user_of_object};
+use crate::state::{Kind, Scratch, State, stack_of_service, user_of_object};
 
 /// A file of a container: its path there, its version, its name in the cluster, and its target.
 type UsedFile = (PathBuf, Key, String, FileTarget);
@@ -34,15 +37,15 @@ pub fn store_copy(
     now: Timestamp,
     ids: &mut dyn IdSource,
 ) -> Result<Admitted, Refusal> {
-    let is_named = |service: &Service| {
-        copy_renewal(state, service).is_some_and(|own| {
+    let named = state.service(copy.service).and_then(|service| {
+        let renewal = copy_renewal(state, service).filter(|own| {
             own.origin.node == node
                 && own.origin.paths.contains(&copy.path)
                 && own.revisions.contains(&copy.revision)
-        })
-    };
-    let service = state.service(copy.service).filter(|own| is_named(own));
-    let Some((service, stack)) = service.and_then(|own| Some((own, stack_of_service(own)?))) else {
+        })?;
+        Some((service, stack_of_service(service)?, renewal.taken_back))
+    });
+    let Some((service, stack, held)) = named else {
         return Err(Refusal::invalid(
             "this node does not renew that path for the present containers",
         ));
@@ -53,59 +56,82 @@ pub fn store_copy(
         ));
     }
     let was = used_files(&service.spec.task, &copy.path);
-    let uses = |task: &TaskSpec| references(task).any(|key| was.iter().any(|own| own.1 == key));
-    let users = Vec::from_iter(state.services().filter(|own| uses(&own.spec.task)));
-    if was.iter().any(|own| !owner::belongs(state, own.1, stack))
-        || users.iter().any(|own| copy_renewal(state, own).is_none())
-    {
-        return Err(Refusal::invalid(
-            "the copy is shared with a service that gets no files from this node",
-        ));
-    }
-    let readers = users.iter().flat_map(|own| state.tasks_of_service(own.id));
-    let is_loaded = copy.is_signalled && readers.filter(|task| task.is_live()).count() <= 1;
-    let mut labels = Labels::from([(STACK_LABEL.to_owned(), stack.to_owned())]);
-    labels.extend((!is_loaded).then(|| (UNLOADED_LABEL.to_owned(), "true".to_owned())));
+    let readers = state.tasks_of_service(service.id).filter(|task| task.is_live());
+    let is_loaded = copy.is_signalled && readers.count() <= 1;
 
     let (mut scratch, mut is) = (Scratch::new(state), Vec::new());
-    scratch.occasion.is_renewal = true;
-    for file in &copy.files {
-        let is_secret = is_private_copy(file.mode, &file.data);
+    scratch.occasion.is_renewal = !is_loaded;
+    scratch.occasion.cause = Some("reload of edited files".into());
+    let mut is_changed = was.len() != copy.files.len();
+    // One unloaded version makes the next deploy replace the tasks, also if the folder has only lost a file.
+    let marked = copy
+        .files
+        .iter()
+        .position(|file| !is_loaded && held.iter().all(|own| own.target != file.target));
+    for (place, file) in copy.files.iter().enumerate() {
+        let is_private = is_private_copy(file.mode, &file.data);
         let known = was.iter().find(|(at, key, ..)| {
             at == Path::new(&file.target)
-                && (copy.path.keeps_access || is_secret == matches!(key, Key::Secret(_)))
+                && (copy.path.keeps_access || is_private == matches!(key, Key::Secret(_)))
         });
-        let mut target = FileTarget {
-            name: file.target.clone(),
+        let target = FileTarget {
+            name: known.map_or(&file.target, |own| &own.3.name).clone(),
             uid: file.uid,
             gid: file.gid,
             mode: file.mode,
         };
-        let (key, name) = if let Some((_, key, name, old)) = known {
-            rewrite(&mut scratch, *key, file, &labels)?;
-            target.name.clone_from(&old.name);
-            (*key, name.clone())
-        } else {
-            let source = source_of(&copy.path, &file.target)?;
-            let (name, mut labels) = (derived_name(stack, &source), labels.clone());
-            labels.insert(PROJECT_FILE_LABEL.to_owned(), source);
-            let kind = if is_secret { Kind::Secret } else { Kind::Config };
-            if state
-                .named(kind, &name)
-                .is_some_and(|key| !owner::belongs(state, key, stack))
-            {
-                return Err(Refusal::taken(kind, &name));
+        let (kind, name, mut labels, has_data) = match known.and_then(|own| state.object(own.1)) {
+            Some(Object::Secret(own)) => (
+                Kind::Secret,
+                own.spec.name.clone(),
+                own.spec.labels.clone(),
+                own.spec.data == file.data,
+            ),
+            Some(Object::Config(own)) => (
+                Kind::Config,
+                own.spec.name.clone(),
+                own.spec.labels.clone(),
+                own.spec.data == file.data,
+            ),
+            Some(_) | None => {
+                let source = source_of(&copy.path, &file.target)?;
+                let kind = if is_private { Kind::Secret } else { Kind::Config };
+                (
+                    kind,
+                    derived_name(stack, &source),
+                    Labels::from([(PROJECT_FILE_LABEL.to_owned(), source)]),
+                    false,
+                )
             }
-            let (key, _) = if is_secret {
-                deploy::<SecretId, true>(&mut scratch, new_spec(&name, labels, file), now, ids)?
-            } else {
-                deploy::<ConfigId, false>(&mut scratch, new_spec(&name, labels, file), now, ids)?
-            };
-            (key, name)
+        };
+        if state
+            .named(kind, &name)
+            .is_some_and(|key| !owner::belongs(state, key, stack))
+        {
+            return Err(Refusal::taken(kind, &name));
+        }
+        labels.insert(STACK_LABEL.to_owned(), stack.to_owned());
+        let was_unloaded = labels.remove(UNLOADED_LABEL).is_some();
+        let changes_mark = if was_unloaded {
+            is_loaded
+        } else {
+            marked == Some(place)
+        };
+        is_changed |= !has_data || known.is_some_and(|own| own.3 != target);
+        let content = (name.clone(), labels, file.data.clone());
+        let key = match known.filter(|_| has_data && !changes_mark) {
+            Some(own) => own.1,
+            None if kind == Kind::Secret => {
+                add_version::<SecretId, true>(&mut scratch, content, is_loaded, now, ids)?
+            }
+            None => add_version::<ConfigId, false>(&mut scratch, content, is_loaded, now, ids)?,
         };
         is.push((PathBuf::from(&file.target), key, name, target));
     }
-    change_references(&mut scratch, service, &copy.path, &was, &is)?;
+    if !is_changed {
+        return Ok(Admitted::default());
+    }
+    change_references(&mut scratch, service, &copy.path, &was, &is, is_loaded)?;
     Ok(Admitted::new(scratch, Vec::new()))
 }
 
@@ -152,81 +178,100 @@ fn source_of(path: &CopiedPath, target: &str) -> Result<String, Refusal> {
     }
 }
 
-fn new_spec<const IS_SECRET: bool>(name: &str, labels: Labels, file: &RenewedFile) -> FileSpec<IS_SECRET> {
-    FileSpec {
-        name: name.to_owned(),
+fn add_version<Id: Copy, const IS_SECRET: bool>(
+    scratch: &mut Scratch,
+    (name, labels, data): (String, Labels, Vec<u8>),
+    is_loaded: bool,
+    now: Timestamp,
+    ids: &mut dyn IdSource,
+) -> Result<Key, Refusal>
+where
+    StoredFile<Id, IS_SECRET>: ObjectKind<Id = Id>,
+{
+    let mut spec = FileSpec::<IS_SECRET> {
+        name,
         labels,
-        data: file.data.clone(),
+        data,
         ..FileSpec::default()
+    };
+    if is_loaded {
+        return Ok(deploy::<Id, IS_SECRET>(scratch, spec, now, ids)?.0);
+    }
+    spec.labels.insert(UNLOADED_LABEL.to_owned(), "true".to_owned());
+    validate::passes(model::check::file(&spec))?;
+    let id = ids.next_id();
+    let file = StoredFile::<Id, IS_SECRET> {
+        id: StoredFile::<Id, IS_SECRET>::id_of(id),
+        meta: Meta::default(),
+        owner: owner::of_new(scratch, &spec.labels),
+        is_earlier: true,
+        spec: Arc::new(spec),
+    };
+    scratch.put(file.into_object());
+    Ok(StoredFile::<Id, IS_SECRET>::KIND.key(id))
+}
+
+/// Makes the changes from `was` to `is` in the container of `path`. A file keeps its place in the list.
+fn change_files(task: &mut TaskSpec, path: &CopiedPath, was: &[UsedFile], is: &[UsedFile]) {
+    fn put<T>(all: &mut Vec<T>, at: &Path, path_of: fn(&T) -> PathBuf, new: Option<T>) {
+        let place = all.iter().position(|own| path_of(own) == at).unwrap_or(all.len());
+        all.retain(|own| path_of(own) != at);
+        if let Some(new) = new {
+            all.insert(place, new);
+        }
+    }
+    let place = task
+        .named_containers()
+        .position(|(name, ..)| path.companion.is_empty() || name == path.companion);
+    let Some(place) = place else { return };
+    let Some(own) = task.containers_mut().nth(place) else {
+        return;
+    };
+    let changed = was
+        .iter()
+        .chain(is)
+        .filter(|file| was.contains(file) != is.contains(file));
+    for at in BTreeSet::from_iter(changed.map(|file| &file.0)) {
+        let (secret, config) = match is.iter().find(|file| file.0 == *at).cloned() {
+            Some((_, Key::Secret(id), name, target)) => (
+                Some(SecretRef {
+                    id,
+                    name,
+                    target,
+                    variable: String::new(),
+                }),
+                None,
+            ),
+            Some((_, Key::Config(id), name, target)) => (None, Some(ConfigRef { id, name, target })),
+            Some(_) | None => (None, None),
+        };
+        put(&mut own.secrets, at, secret_path, secret);
+        put(&mut own.configs, at, config_path, config);
     }
 }
 
-/// Gives a version the content of `file`, and more labels.
-fn rewrite(scratch: &mut Scratch, key: Key, file: &RenewedFile, labels: &Labels) -> Result<(), Refusal> {
-    fn fill<const IS_SECRET: bool>(
-        spec: &mut Arc<FileSpec<IS_SECRET>>,
-        file: &RenewedFile,
-        labels: &Labels,
-    ) -> Result<(), Refusal> {
-        let spec = Arc::make_mut(spec);
-        spec.data.clone_from(&file.data);
-        spec.labels.extend(labels.clone());
-        validate::passes(model::check::file(&*spec))
-    }
-    let mut object = scratch.object(key);
-    if let Some(Object::Secret(own)) = &mut object {
-        fill(&mut Arc::make_mut(own).spec, file, labels)?;
-    } else if let Some(Object::Config(own)) = &mut object {
-        fill(&mut Arc::make_mut(own).spec, file, labels)?;
-    }
-    if object != scratch.object(key)
-        && let Some(object) = object
-    {
-        scratch.put(object);
-    }
-    Ok(())
-}
-
-/// Adds and removes files in a service and in its present tasks alike, so that these stay current.
+/// Changes the files of a service and of its present tasks alike, so that these stay current.
 fn change_references(
     scratch: &mut Scratch,
     service: &Service,
     path: &CopiedPath,
     was: &[UsedFile],
     is: &[UsedFile],
+    is_loaded: bool,
 ) -> Result<(), Refusal> {
-    let gone = Vec::from_iter(was.iter().filter(|own| !is.contains(own)));
-    let added = Vec::from_iter(is.iter().filter(|own| !was.contains(own)));
-    let changed = BTreeSet::from_iter(gone.iter().chain(&added).map(|own| own.0.clone()));
-    if changed.is_empty() {
-        return Ok(());
-    }
-    let edit = |task: &mut TaskSpec| {
-        let place = task
-            .named_containers()
-            .position(|(name, ..)| path.companion.is_empty() || name == path.companion);
-        let Some(place) = place else { return };
-        let Some(own) = task.containers_mut().nth(place) else {
-            return;
-        };
-        own.secrets.retain(|file| !changed.contains(&secret_path(file)));
-        own.configs.retain(|file| !changed.contains(&config_path(file)));
-        for (_, key, name, target) in added.iter().copied().cloned() {
-            if let Key::Secret(id) = key {
-                own.secrets.push(SecretRef {
-                    id,
-                    name,
-                    target,
-                    variable: String::new(),
-                });
-            } else if let Key::Config(id) = key {
-                own.configs.push(ConfigRef { id, name, target });
-            }
-        }
-    };
+    let edit = |task: &mut TaskSpec| change_files(task, path, was, is);
     let mut spec = (*service.spec).clone();
     edit(&mut spec.task);
     validate::service(&spec)?;
+    let mut deployed = service.deployed_spec().task.clone();
+    let earlier = used_files(&deployed, path);
+    if is_loaded {
+        change_files(&mut deployed, path, &earlier, is);
+    }
+    let unloaded = (deployed != spec.task).then(|| UnloadedCopies {
+        deployed,
+        renewed: spec.task.clone(),
+    });
     let current = scratch
         .tasks_of_service(service.id)
         .filter(|task| service.is_current(task));
@@ -236,13 +281,14 @@ fn change_references(
     }
     scratch.edit_service(service.id, |s| {
         s.spec = Arc::new(spec);
-        if let Some(named) = &mut s.named_copies {
-            edit(&mut Arc::make_mut(named).task);
+        if let Some(named) = s.named_copies.as_mut().map(Arc::make_mut) {
+            edit(&mut named.task);
+            named.unloaded = unloaded;
         }
     });
-    for (_, key, ..) in gone {
-        if user_of_object(scratch, *key).is_none() {
-            stacks::retire(scratch, *key);
+    for (_, key, ..) in earlier {
+        if user_of_object(scratch, key).is_none() {
+            stacks::retire(scratch, key);
         }
     }
     Ok(())

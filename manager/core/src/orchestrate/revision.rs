@@ -68,7 +68,7 @@ pub(crate) fn replace(scratch: &mut Scratch, id: ServiceId, spec: ServiceSpec, n
 /// Replaces the spec of a service. If `goes_back` is true, a later rollback returns to the old spec.
 fn supersede(s: &mut Service, spec: ServiceSpec, made: RevisionOrigin, goes_back: bool) {
     if goes_back {
-        s.previous_spec = Some(s.spec.clone());
+        s.previous_spec = Some(s.deployed_spec());
         s.previous_version = s.spec_version;
     } else if s.previous_version == 0 {
         s.previous_version = s.previous_number();

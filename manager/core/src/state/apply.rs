@@ -179,7 +179,7 @@ fn remembering(object: Object, was: Option<&Object>) -> Object {
     if new.spec_version != old.spec_version && new.origin.is_some() {
         service.push_revision(Revision {
             number: old.spec_version,
-            spec: old.spec.clone(),
+            spec: old.deployed_spec(),
             origin: old.origin.clone().unwrap_or_default(),
         });
     }

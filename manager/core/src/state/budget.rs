@@ -153,6 +153,9 @@ fn without_history(service: &Service) -> usize {
         (1 + named.earlier.len()) * ITEM_BYTES
             + named.origin.folder.len()
             + named.task.encoded_size()
+            + named.unloaded.as_ref().map_or(0, |own| {
+                ITEM_BYTES + own.deployed.encoded_size() + own.renewed.encoded_size()
+            })
             + paths.sum::<usize>()
     });
     SERVICE_BYTES + specs + copies + items * ITEM_BYTES + service.endpoint.ports.encoded_size()

@@ -8,7 +8,7 @@ use model::spec::{Reading, Release, StackSource};
 /// What a decision says about its changes of stacks.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Occasion {
-    /// Whether a node stores copied files. That is no step for a rollback, so it makes no revision.
+    /// Whether a node stores copied files that a program may not have loaded. That makes no revision.
     pub(crate) is_renewal: bool,
     /// The command, such as `deploy`; absent: it follows from the changed objects.
     pub(crate) cause: Option<String>,

@@ -372,7 +372,7 @@ fn without_status(object: Object, hooks: &[String], level: Level) -> Object {
             ..JobStatus::default()
         }),
         owner: service.owner.clone(),
-        spec: service.spec.clone(),
+        spec: service.deployed_spec(),
         ..Service::new(service.id, service.meta, ServiceSpec::default())
     }))
 }

@@ -40,7 +40,9 @@ pub(crate) fn user_of(state: &State, object: &Object) -> Option<String> {
     let by_service = state.services().find(|s| {
         let may_go_back = s.update.as_ref().is_some_and(|u| u.completed_at.is_none());
         let previous = s.previous_spec.as_ref().filter(|_| may_go_back);
-        refers_to(&s.spec, object) || previous.is_some_and(|p| refers_to(p, object))
+        refers_to(&s.spec, object)
+            || previous.is_some_and(|p| refers_to(p, object))
+            || s.unloaded_copies().is_some_and(|own| uses(&own.deployed))
     });
     if let Some(service) = by_service {
         return Some(format!("service {}", service.spec.name));

@@ -106,6 +106,7 @@ impl Pod {
             if let Some(task) = order.task.as_ref().filter(|task| task.volumes != view.volumes) {
                 Arc::make_mut(view).volumes.clone_from(&task.volumes);
             }
+            crate::tasks::copied_files::follow_stored_files(view, &order.set);
             let has_assignments = Arc::ptr_eq(&orders.borrow().set, &order.set);
             if is_news || !has_assignments {
                 orders.send_replace(TaskOrder {
