@@ -243,9 +243,7 @@ pub fn check_migrations_go_on(state: &State, name: &str, deploy: &Admitted) -> R
     // A run that fails and restarts may never end, and the deploy may be its repair.
     let has_crashed = |job: &Service| {
         let mut tasks = state.tasks_of_service(job.id);
-        tasks.any(|t| {
-            t.spec_version == job.spec_version && t.status.state == model::task_state::TaskState::Failed
-        })
+        tasks.any(|t| t.spec_version == job.spec_version && t.status.state == TaskState::Failed)
     };
     let Some(job) = cut.find(|job| is_awaited(state, &job.spec.name) && !has_crashed(job)) else {
         return Ok(());
