@@ -1,4 +1,6 @@
-//! Refuses the settings that a task with a user namespace cannot have. Its node would do so only after the old task has stopped.
+//! Refuses the settings that a task with a user namespace cannot have. Its node tries the mounts that a spec cannot judge.
+
+use std::path::Path;
 
 use super::endpoint::is_on_host;
 use super::{Problems, SpecPart};
@@ -54,6 +56,9 @@ fn conflict(setting: &str) -> String {
 fn unmapped(mount: &Mount) -> Option<String> {
     let target = &mount.target;
     match &mount.kind {
+        MountKind::Bind { source, .. } if is_of_kernel(Path::new(source)) => {
+            Some(format!("the bind of {source:.200}"))
+        }
         MountKind::Bind { propagation, .. } => {
             matches!(propagation.as_str(), "slave" | "rslave" | "shared" | "rshared")
                 .then(|| format!("the propagation {propagation} of {target:.200}"))
@@ -65,6 +70,14 @@ fn unmapped(mount: &Mount) -> Option<String> {
         }
         MountKind::Tmpfs(_) | MountKind::Scratch { .. } => None,
     }
+}
+
+/// Whether a path is in one of the kernel's own file systems on each host. Others below /dev may be a tmpfs or a link.
+fn is_of_kernel(path: &Path) -> bool {
+    ["/proc", "/sys", "/dev/null"]
+        .iter()
+        .any(|top| path.starts_with(top))
+        || path == Path::new("/dev")
 }
 
 /// The highest user or group that a container names by its number.
@@ -99,9 +112,9 @@ mod tests {
         });
     }
 
-    fn bind(propagation: &str) -> MountKind {
+    fn bind(source: &str, propagation: &str) -> MountKind {
         MountKind::Bind {
-            source: "/srv".into(),
+            source: source.into(),
             propagation: propagation.into(),
             non_recursive: false,
             create_source: false,
@@ -128,14 +141,18 @@ mod tests {
     #[test]
     fn each_conflict_is_named_also_in_a_companion() {
         type Row = (fn(&mut ContainerSpec), &'static str);
-        let rows: [Row; 9] = [
+        let rows: [Row; 13] = [
             (|c| c.options.privileged = true, "privileged"),
             (|c| c.options.pid = SharedNamespace::Host, "pid: host"),
             (|c| c.user = "app:1073741823".into(), ""),
             (|c| c.user = "app:1073741824".into(), "group 1073741824"),
             (|c| c.options.fs_group = Some(IDS), "group 1073741824"),
-            (|c| mount(c, bind("rprivate")), ""),
-            (|c| mount(c, bind("rslave")), "rslave of /data"),
+            (|c| mount(c, bind("/srv", "rprivate")), ""),
+            (|c| mount(c, bind("/dev/null", "")), "bind of /dev/null"),
+            (|c| mount(c, bind("/sys/fs", "")), "bind of /sys/fs"),
+            (|c| mount(c, bind("/system", "")), ""),
+            (|c| mount(c, bind("/dev/shm", "")), ""),
+            (|c| mount(c, bind("/srv", "rslave")), "rslave of /data"),
             (|c| mount(c, volume("ext4")), ""),
             (|c| mount(c, volume("nfs")), "nfs volume at /data"),
         ];

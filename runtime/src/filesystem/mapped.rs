@@ -9,7 +9,7 @@ use overlayfs::Overlay;
 use rustix::fs::{CWD, OFlags};
 use rustix::mount::{MountAttrFlags, MountPropagationFlags};
 
-use crate::config::{MountConfig, MountSource};
+use crate::config::{ContainerConfig, MountConfig, MountSource, NetworkNamespace};
 use crate::filesystem::mounts::{Step, at, attach, clone_beneath, clone_tree, detach, file_system, open};
 use crate::plan::RootfsPlan;
 use crate::sys;
@@ -106,6 +106,33 @@ fn map(tree: OwnedFd, path: &Path, users: BorrowedFd<'_>) -> Result<OwnedFd, Str
         )
     })?;
     Ok(tree)
+}
+
+/// Tries to map the sources of a container's mounts. An update creates a container before it stops the old one, so a refusal here
+/// stops no service. Nothing is attached.
+pub(crate) fn try_sources(config: &ContainerConfig) -> Step {
+    for mount in &config.mounts {
+        let (path, recursive) = match &mount.source {
+            MountSource::Bind { path, recursive } | MountSource::Propagated { path, recursive, .. } => {
+                (path, *recursive)
+            }
+            // The subpath may be created later.
+            MountSource::Beneath { folder, .. } => (folder, false),
+            MountSource::Layers { .. } | MountSource::Tmpfs(_) => continue,
+        };
+        // A source need not exist before the start, which maps it again.
+        if !path.exists() {
+            continue;
+        }
+        let network = match &config.network {
+            NetworkNamespace::New => userns::new_network(),
+            NetworkNamespace::Path(file) => std::fs::File::open(file).map(OwnedFd::from),
+        };
+        let users = network.and_then(|network| userns::owner_of(network.as_fd()));
+        let users = users.map_err(at("open the user namespace of the container"))?;
+        copy(path, recursive, users.as_fd())?;
+    }
+    Ok(())
 }
 
 /// Tries whether overlayfs accepts a mapping of `folder`. Nothing is written there. The calling thread must end afterwards.

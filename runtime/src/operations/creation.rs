@@ -71,6 +71,9 @@ impl Runtime {
         };
         let dir = self.dir(&config.id);
         let mut plan = plan::plan(config, facts, &found, &dir, place)?;
+        if config.own_users && !starts {
+            crate::filesystem::mapped::try_sources(config)?;
+        }
         plan.rootfs.upper = state_dir::changes_folder(&dir);
         // The plan of a creation is written to the disk.
         if starts && let Some(words) = &config.private {

@@ -364,5 +364,12 @@ fn refusals(host: Host) -> Result<(), Failed> {
         let refused = start(&host, config).err().ok_or(wanted)?;
         contains(refused.message().unwrap_or_default(), wanted)?;
     }
+    // The creation refuses, also for a file system below the source.
+    for source in ["/proc/version", "/"] {
+        let mut config = sh(&host, "early", "true");
+        config.mounts = vec![bind("/p", source.into())];
+        let refused = host.runtime.create(config).err().ok_or(source)?;
+        contains(&refused.to_string(), "cannot map the owners of")?;
+    }
     Ok(())
 }
