@@ -17,6 +17,8 @@ pub(crate) enum PollEnd {
     Failed,
     /// The newest version waits for the end of its back-off.
     Waiting,
+    /// A newer version has ended the deploy.
+    Overtaken,
 }
 
 /// The failures in a row of one following.
@@ -56,6 +58,10 @@ impl PollPace {
                 self.failures += 1;
             }
             PollEnd::Waiting => {}
+            PollEnd::Overtaken => {
+                *self = Self::default();
+                return now;
+            }
         }
         regular_poll(record, now).min(self.retry_at.unwrap_or(Duration::MAX))
     }
@@ -70,7 +76,7 @@ pub(crate) fn target(record: &Follow) -> (String, String) {
 }
 
 /// Equal targets are due in the same second, and so share one answer. Other targets spread over the interval.
-fn regular_poll(record: &Follow, now: Duration) -> Duration {
+pub(crate) fn regular_poll(record: &Follow, now: Duration) -> Duration {
     let mut hasher = DefaultHasher::new();
     let (address, mut reference) = target(record);
     // A child polls with its parent. Otherwise it would report its deleted branch as a failure until the next list.
@@ -95,6 +101,12 @@ mod tests {
     use model::object::{FollowFailure, FollowedRepository};
 
     use super::*;
+
+    #[test]
+    fn the_version_that_ends_a_deploy_waits_for_no_interval() {
+        let (own, now) = (record("a", "", 3600), Duration::from_secs(7));
+        assert_eq!(PollPace::default().next(&own, PollEnd::Overtaken, now), now);
+    }
 
     fn record(url: &str, path: &str, interval: u64) -> Follow {
         let repository = FollowedRepository {

@@ -199,7 +199,7 @@ impl PollWorker {
                 );
                 let deployed = tokio::select! {
                     result = deploy => result,
-                    true = self.is_overtaken(seen.clone(), &version, requests) => return PollEnd::Settled,
+                    true = self.is_overtaken(seen.clone(), &version, requests) => return PollEnd::Overtaken,
                 };
                 let Err(error) = deployed else {
                     tracing::info!("{}: {version} is deployed", seen.subject());
@@ -237,21 +237,30 @@ impl PollWorker {
         reported.map_or(PollEnd::Failed, |()| end)
     }
 
-    /// Waits until a user asks for a poll and the server names another version. A push alone ends no build, or a busy branch
-    /// would never be deployed.
+    /// Waits until the server names another version. A child keeps polling, because its build holds a slot that all branches share.
+    /// Other stacks look only when a user asks, or a busy branch would never reach production.
     async fn is_overtaken(
         &mut self,
         mut seen: Follow,
         version: &str,
         mut requests: watch::Receiver<u64>,
     ) -> bool {
-        while requests.changed().await.is_ok() {
+        let (began, is_child) = (self.poller.began, seen.parent.is_some());
+        let mut push = Box::pin(self.poller.follower.next_push(&seen));
+        loop {
+            let due = began + pace::regular_poll(&seen, began.elapsed());
+            tokio::select! {
+                Ok(()) = requests.changed() => {}
+                () = tokio::time::sleep_until(due), if is_child => {}
+                () = push, if is_child => tokio::time::sleep(WEBHOOK_GAP).await,
+                else => return false,
+            }
+            push = Box::pin(self.poller.follower.next_push(&seen));
             let newest = self.newest(&mut seen, Instant::now()).await;
             if newest.is_ok_and(|newest| newest.version != version) {
                 return true;
             }
         }
-        false
     }
 
     /// Returns the version that the server names.

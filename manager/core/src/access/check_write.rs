@@ -83,7 +83,7 @@ pub fn check_write(before: &State, txn: &Txn, rights: &Rights, needs: Role) -> R
         if restarting && !allows(before, *stack, S::RestartDependents, "") {
             verdict.add("", [(S::RestartDependents, String::new())]);
         }
-        verdict.close(before.family(*stack), "change the request")?;
+        verdict.close_write(before, *stack)?;
     }
     super::own_users::check(before, txn)?;
     check_taken_ports(before, &after, rights, &changes.items)?;

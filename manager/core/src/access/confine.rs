@@ -208,7 +208,7 @@ fn check_callers(
             verdict.add("allow_from", [(PolicySetting::Service, name.clone())]);
         }
     }
-    verdict.close(around.state.family(around.stack), "change the request")
+    verdict.close_write(around.state, around.stack)
 }
 
 /// Whether the tasks of a service would wait for ever on workers, or start there without their files.

@@ -74,6 +74,30 @@ pub fn is_named_after(name: &str, parent: &str) -> bool {
         .is_some_and(|rest| rest.starts_with('-'))
 }
 
+/// Checks the role for the removal of a stack. The role in a child ends with it, so whoever could claim the name learns that it is free.
+///
+/// # Errors
+/// [`Refusal`] if the user lacks the role.
+pub fn check_removal(sight: Sight<'_>, name: &str) -> Result<(), Refusal> {
+    sight.require(Role::Deploy, Some(name)).map_err(|refusal| {
+        let mut parents = sight.rights.0.iter().filter_map(|grant| grant.stack.as_deref());
+        let is_free = parents.any(|parent| {
+            is_named_after(name, parent)
+                && sight.rights.has(Role::Deploy, Some(parent))
+                && check_parent(sight.state, parent).is_ok()
+                && !is_used(sight.state, name)
+        });
+        if is_free {
+            Refusal::new(
+                RefusalKind::NotFound,
+                format!("nothing found in stack {name:.64}"),
+            )
+        } else {
+            refusal
+        }
+    })
+}
+
 /// The services, secrets, configs and networks of the cluster. Users come before what they use.
 fn named_objects(state: &State) -> impl Iterator<Item = Object> + '_ {
     [Kind::Service, Kind::Secret, Kind::Config, Kind::Network]

@@ -178,10 +178,14 @@ fn only_a_free_name_can_expire_and_only_a_deploy_that_knows_it_gets_in() {
 fn the_child_of_an_administrator_stays_inside_its_name() {
     let mut sim = with_parent();
     lists(&mut sim, "try/a try/b");
-    for mount in [bind("/etc", true), volume("blog_data"), volume("pre-b_data")] {
+    for (mount, advice) in [
+        (bind("/etc", true), "rswarm policy allow pre --"),
+        (volume("blog_data"), "remove `name:`"),
+        (volume("pre-b_data"), "remove `name:`"),
+    ] {
         let mut own = files("pre-a");
         own.services[0].task.container.mounts = vec![mount];
-        says(sim.deploy_as("admin", &own), "rswarm policy allow pre --");
+        says(sim.deploy_as("admin", &own), advice);
     }
     sim.allow("pre", vec![S::Everything.with("")]);
     for (host, is_own) in [
@@ -267,6 +271,7 @@ fn only_a_complete_list_or_a_purge_ends_the_stack_of_a_branch() {
         );
     }
     assert_eq!(lists(&mut sim, "try/b"), ["pre-7", "pre-b"]);
+    assert!(sim.state.follow(false, "pre-a").is_none());
     assert_eq!(steers(&mut sim, "pre", FollowOrder::Purge), "");
     passes(&mut sim, 1);
     assert_eq!(
@@ -401,5 +406,22 @@ fn only_the_deploy_of_a_child_loses_the_other_roles() {
             transients::rights_inside(&sim.state, &rights(grant), Some(name)).0,
             rights(left).0
         );
+    }
+}
+
+#[test]
+fn the_user_of_a_parent_learns_that_a_child_is_gone() {
+    let mut sim = cluster();
+    assert_eq!(sim.deploy_as("admin", &files("pre-live")), "");
+    for (grant, name, wanted) in [
+        ("deploy:pre", "pre-8", "nothing found"),
+        ("deploy:pre", "pre-live", "E_ROLE"),
+        ("deploy:pre", "other", "E_ROLE"),
+        ("read:pre", "pre-8", "E_ROLE"),
+        ("deploy:blog", "blog-8", "E_ROLE"),
+    ] {
+        let rights = Rights(vec![grant.parse().unwrap()]);
+        let refusal = transients::check_removal(Sight::new(&sim.state, &rights), name).unwrap_err();
+        says(refusal.to_string(), wanted);
     }
 }

@@ -53,6 +53,29 @@ impl PolicyVerdict {
         }
     }
 
+    /// Refuses a write. A child is not advised to ask for the data or the names of others: every branch would get them.
+    pub(super) fn close_write(&self, state: &State, stack: Option<&str>) -> Result<(), Refusal> {
+        if let Some((child, parent)) = stack.zip(state.parent_of(stack)) {
+            for ((setting, value), object) in &self.0 {
+                let instead = if matches!(setting, S::Volume | S::Name) {
+                    "remove `name:` and `external:`, so that it gets its own"
+                } else if *setting == S::Alias {
+                    "use a network of its own"
+                } else {
+                    continue;
+                };
+                return Err(Refusal::new(
+                    RefusalKind::Policy,
+                    format!(
+                        "E_POLICY: {object}: stack {child} may not {} {value:.255}, which production or another stack may use: {instead}. An exception would give it to every child of {parent}",
+                        setting.action()
+                    ),
+                ));
+            }
+        }
+        self.close(state.family(stack), "change the request")
+    }
+
     /// Refuses the request if there is a violation. `instead` is the way out that needs no administrator.
     pub(super) fn close(&self, stack: Option<&str>, instead: &str) -> Result<(), Refusal> {
         let who = stack.map_or("an object outside of stacks".to_owned(), |stack| {

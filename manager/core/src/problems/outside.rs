@@ -42,8 +42,11 @@ pub(super) fn find(state: &State, observed: &Observed<'_>, out: &mut Findings) {
         renewals(state, observed, out);
     }
     for follow in state.follows().filter(|follow| follow.paused.is_empty()) {
+        // A parent reports the outage of the server for all its children.
+        let parent = follow.parent.as_ref().and_then(|name| state.follow(false, name));
+        let is_own = parent.is_none_or(|parent| parent.poll_error.is_empty());
         let cause = match &follow.failure {
-            _ if !follow.poll_error.is_empty() => follow.poll_error.clone(),
+            _ if is_own && !follow.poll_error.is_empty() => follow.poll_error.clone(),
             // The stored cause can quote files, variables and the output of a build.
             Some(failure) if failure.waits_for.is_empty() => {
                 format!("{} could not be deployed", failure.version)

@@ -5,11 +5,12 @@ use std::time::Duration;
 use client::stack::{
     self, CommandWords, DeployOptions, FileState, ManifestRemoval, NoMessages, ProjectOptions, StackVolumes,
 };
+use model::access::Role;
 use model::spec::{ServiceSpec, anonymous_parts, template_prefix};
 use proto::control::{RemoveRequest, RemoveStacksRequest};
 use proto::types::Kind;
 
-use super::deployed::{Deployed, Member};
+use super::deployed::{Deployed, Member, known_rights};
 use super::lifecycle::{names, stop_members, warn};
 use crate::client::{Client, Fail};
 use crate::command::help_headings;
@@ -66,6 +67,16 @@ impl DownOptions {
     }
 }
 
+async fn remove_stack(client: &Client, name: &str, request: RemoveStacksRequest) -> Result<(), Fail> {
+    match removal::send(client, request).await {
+        Err(error) if error.code == Some(tonic::Code::NotFound) => {
+            render::progress(&format!("Stack {name} is not deployed"));
+            Ok(())
+        }
+        sent => sent,
+    }
+}
+
 /// Removes the services with these `keys`, or all of the active profiles.
 pub(crate) async fn run(
     client: &Client,
@@ -77,6 +88,20 @@ pub(crate) async fn run(
     // Unlike Compose, `down` never ignores a profile.
     let has_profile = options.profiles.iter().any(|profile| profile != "*");
     let is_whole = options.stack_as_a_whole() && !has_profile;
+    // Only the daemon can tell a foreign stack from a child that has ended.
+    if let Some(name) = &options.name
+        && keys.is_empty()
+        && !has_profile
+        && !args.dry_run
+        && !known_rights(client).await?.has(Role::Read, Some(name))
+    {
+        let request = RemoveStacksRequest {
+            namespaces: vec![name.clone()],
+            is_down: true,
+            ..RemoveStacksRequest::default()
+        };
+        return remove_stack(client, name, request).await.map(|()| 0);
+    }
     let project = Deployed::open(client, &options, true, is_whole, &Terminal::default()).await?;
     // As with `up`, the variable of Compose does not count for manifests.
     args.remove_orphans |=
@@ -178,12 +203,7 @@ pub(crate) async fn run(
                 is_down: true,
                 names_manifests: manifests.is_some(),
             };
-            match removal::send(client, request).await {
-                Err(error) if error.code == Some(tonic::Code::NotFound) => {
-                    render::progress(&format!("Stack {name} is not deployed"))
-                }
-                sent => sent?,
-            }
+            remove_stack(client, name, request).await?;
         } else if let Some(named) = &manifests {
             remove_objects(client, named, &removed).await?;
         } else if !removed.is_empty() {

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::Level;
-use model::object::{AccessEntry, Follow, FollowedRepository, Transient, TransientLife};
+use model::object::{AccessEntry, Follow, FollowedRepository, Key, Transient, TransientLife};
 
 use super::put;
 use crate::access::transients::{self, CHILDREN_MAX};
@@ -41,7 +41,9 @@ pub(super) fn check_order(state: &State, name: &str, new: &FollowedRepository) -
     let old = state.follow(false, name).and_then(|old| old.repository.as_ref());
     let is_moved = old.is_some_and(|old| (&old.url, &old.branches) != (&new.url, pattern));
     let why = if state.transient(name).is_some() {
-        "it ends by itself: change the following of its parent, or choose another name".to_owned()
+        format!(
+            "it ends by itself: change the following of its parent, or choose another name. `rswarm stack rm --purge {name}` deletes its data, and a branch then starts afresh"
+        )
     } else if is_moved && !living(state, name).is_empty() {
         format!(
             "another URL or pattern could delete the stacks of its branches with their data: first end them with `rswarm stack unfollow --purge {name}`"
@@ -84,6 +86,7 @@ pub(super) fn reconcile(
             put_child(&mut scratch, parent, own, is_asked);
         } else {
             scratch.put(state.ending_record(own));
+            scratch.delete(Key::Access(follow_id(false, &own.name)));
         }
     }
     parent.skipped.clear();

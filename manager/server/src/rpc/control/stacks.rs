@@ -271,7 +271,7 @@ fn judge(
 pub(super) fn removal_decision(request: wire::RemoveStacksRequest, rights: Rights) -> Decision {
     Box::new(move |state, _, _| {
         let sight = Sight::new(state, &rights);
-        (request.namespaces.iter()).try_for_each(|name| sight.require(Role::Deploy, Some(name)))?;
+        (request.namespaces.iter()).try_for_each(|name| transients::check_removal(sight, name))?;
         if let Some(project) = &request.project {
             (request.namespaces.iter()).try_for_each(|name| judge(state, name, project, Some(&request)))?;
         }
