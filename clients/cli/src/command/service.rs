@@ -68,8 +68,9 @@ pub(crate) enum Command {
     Restart {
         #[command(flatten)]
         wait: Wait,
-        /// Service to restart, by name or ID
-        service: String,
+        /// Services to restart, by name or ID
+        #[arg(required = true, value_name = "SERVICE")]
+        services: Vec<String>,
     },
     /// Return a service to the configuration before its last update
     Rollback {
@@ -362,7 +363,7 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
             }
             return Ok(worst);
         }
-        Command::Restart { wait, service } => return restart(client, &service, &wait).await,
+        Command::Restart { wait, services } => return restart(client, &services, &wait).await,
         Command::Why(args) => why(client, &args).await?,
         Command::Rollback {
             wait,
@@ -542,24 +543,36 @@ async fn rebalance(client: &Client, service: String, parallelism: u32, dry_run: 
     Ok(())
 }
 
-async fn restart(client: &Client, service: &str, wait: &Wait) -> Result<u8, Fail> {
-    let old = get(client, service).await?;
-    for warning in client::stack::restart_service(client, &old).await? {
-        render::warn(&warning);
+async fn restart(client: &Client, references: &[String], wait: &Wait) -> Result<u8, Fail> {
+    // A wrong name restarts nothing.
+    let mut services = Vec::<(String, &str, Arc<Service>)>::new();
+    for reference in references {
+        let old = get(client, reference).await?;
+        if services.iter().all(|(.., other)| other.id != old.id) {
+            services.push((old.id.to_string(), reference.as_str(), old));
+        }
     }
-    render::line(service);
-    if old.is_asleep || old.spec.mode.replicas() == Some(0) {
-        return Ok(0);
+    let mut targets = Vec::new();
+    for (id, reference, old) in &services {
+        for warning in client::stack::restart_service(client, old).await? {
+            render::warn(&warning);
+        }
+        render::line(*reference);
+        if !old.is_asleep && old.spec.mode.replicas() != Some(0) {
+            targets.push(Target {
+                service: id,
+                label: if services.len() > 1 {
+                    old.spec.name.as_str()
+                } else {
+                    ""
+                },
+                known: last_rollout(old),
+                by_hand: false,
+            });
+        }
     }
-    let id = old.id.to_string();
-    let target = Target {
-        service: &id,
-        label: "",
-        known: last_rollout(&old),
-        by_hand: false,
-    };
     // The start of a stopped service has no rollout whose failure would end the wait.
-    Ok(wait_for_all(client, &[target], wait, OnCrashes::GiveUp)
+    Ok(wait_for_all(client, &targets, wait, OnCrashes::GiveUp)
         .await?
         .code)
 }

@@ -28,7 +28,7 @@ pub(super) fn living(state: &State, id: AccessId, now: Timestamp) -> Result<&Tok
     for _ in 0..=ANCESTORS_MAX {
         if link.expires_at <= now {
             return Err(refusal(format!(
-                "E_TOKEN_EXPIRED: the token of {} expired at {} UTC: log in again, or ask an administrator for a new token",
+                "E_TOKEN_EXPIRED: the token of {} expired at {} UTC: log in again, or ask an administrator for a new token. If it was rotated, use its new secret",
                 token.name,
                 link.expires_at.date().format("%Y-%m-%d %H:%M")
             )));

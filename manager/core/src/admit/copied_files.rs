@@ -18,8 +18,8 @@ use model::{ConfigId, Level, SecretId, Timestamp};
 use super::switch::{Switch, SwitchedServices, decide};
 use super::{Admitted, Refusal, owner, secrets_and_configs, validate};
 use crate::orchestrate::copied_mounts::{
-    config_path, container_of, content_at, copy_renewal, differ_only_in_copies, mount_of, named_revisions,
-    secret_path,
+    REPLACED_LABEL, config_path, container_of, content_at, copy_renewal, differ_only_in_copies, mount_of,
+    named_revisions, secret_path,
 };
 use crate::orchestrate::{only_restarts, revision};
 use crate::state::{Kind, Scratch, State, references};
@@ -84,6 +84,15 @@ struct CopiedMount<'a> {
 }
 
 impl CopiedMount<'_> {
+    /// Lets each replaced version stand for its file on disk. A folder with other files stays unread if it is.
+    fn keep_replaced(&mut self) {
+        let mut replaced = self.deployed.clone();
+        replaced.retain(|_, (_, content)| content.parts().2.contains_key(REPLACED_LABEL));
+        if !self.on_disk.is_empty() || replaced.len() == self.deployed.len() {
+            self.on_disk.extend(replaced);
+        }
+    }
+
     /// Whether a deploy would replace its files.
     fn needs_version(&self) -> bool {
         let mut labels = self.deployed.values().map(|(_, content)| content.parts().2);
@@ -154,6 +163,7 @@ fn compare<'a>(state: &'a State, service: &'a Service, project: &'a StackSpec) -
             }
         }
     }
+    mounts.values_mut().for_each(CopiedMount::keep_replaced);
     mounts
 }
 
@@ -209,7 +219,10 @@ fn has_folder(source: &StackSource) -> bool {
 /// A warning if a service has a copy that differs from its file in `project`, or whose file `project` lacks.
 pub fn outdated_copies(state: &State, service: &Service, project: &StackSpec) -> Option<String> {
     let (mounts, source) = (compare(state, service, project), source_of(state, service));
-    let is_unread = |mount: &CopiedMount<'_>| source.is_some_and(has_folder) && mount.on_disk.is_empty();
+    if !source.is_none_or(has_folder) {
+        return None;
+    }
+    let is_unread = |mount: &CopiedMount<'_>| source.is_some() && mount.on_disk.is_empty();
     let paths = listed(&mounts, |mount| mount.is_outdated() || is_unread(mount))?;
     let way = if !is_at_origin(state, service, project) {
         let origin = source.map_or_else(|| "an unknown folder".to_owned(), StackSource::place);
@@ -773,6 +786,44 @@ mod tests {
             assert!(renewal(&sim).unwrap().taken_back.is_empty(), "{row:?}");
             deploy(&mut sim, on_node("/st", "v1", next, Some(0)));
             assert_eq!(sim.running()[0].id == first.0, stays, "{row:?}");
+        }
+    }
+
+    #[test]
+    fn only_a_deploy_of_its_file_ends_a_replaced_value() {
+        for role in [Role::Admin, Role::Deploy] {
+            let (mut sim, sent) = (Sim::new(2), |files: &str| on_node("/st", "v1", files, Some(0)));
+            sim.write_at(Level::REPLACED_FILES);
+            deploy(&mut sim, sent("a=1 b=2"));
+            let request = crate::admit::FileReplacement {
+                kind: Kind::Config,
+                reference: "st_conf-a",
+                version: None,
+                data: Some(b"9".as_slice()),
+                rights: &Rights::everywhere(role),
+                confine: &|_| Ok(()),
+            };
+            let made = crate::admit::replace_file(&sim.state, &request, sim.now, &mut sim.ids);
+            sim.admit(made);
+            sim.run(30);
+            for (files, wanted) in [("a=1 b=2", b"92"), ("a=1 b=3", b"93")] {
+                assert!(renewal(&sim).unwrap().origin.paths.is_empty());
+                let names = ["web".to_owned()];
+                let made = switch_with_copies(
+                    &sim.state,
+                    &names,
+                    Switch::Restart,
+                    None,
+                    &sent(files),
+                    sim.now,
+                    &mut sim.ids,
+                );
+                assert_eq!(sim.admit(made).warnings.concat(), "");
+                sim.run(30);
+                assert_eq!(stored(&sim), wanted);
+            }
+            deploy(&mut sim, sent("a=9 b=3"));
+            assert_eq!(renewal(&sim).unwrap().origin.paths.len(), 1);
         }
     }
 

@@ -3,14 +3,19 @@
 use model::access::{Rights, Role};
 use model::ids::IdSource;
 use model::object::{Key, Object, Service};
-use model::spec::{FileSpec, LOGIN_PREFIX, SecretSpec, ServiceSpec};
+use model::spec::{
+    FileSpec, LOGIN_PREFIX, Reading, RestartCondition, SecretSpec, ServiceSpec, UNLOADED_LABEL,
+};
+use model::task_state::TaskState;
 use model::{ConfigId, Level, SecretId, Timestamp};
 
 use super::secrets_and_configs::deploy;
 use super::stack::with_files_by_name;
 use super::{Admitted, Refusal, check_version, dependencies, level, manual_files, route, service};
 use crate::network::routes::authorities;
+use crate::orchestrate::copied_mounts::REPLACED_LABEL;
 use crate::orchestrate::is_paused_by_failure;
+use crate::state::migrations::is_awaited;
 use crate::state::{Kind, Scratch, State, references_of_service, stack_of_service};
 use crate::txn::{StackChange, StackVerdict};
 
@@ -30,7 +35,7 @@ pub struct FileReplacement<'a> {
     pub confine: &'a dyn Fn(&mut ServiceSpec) -> Result<(), Refusal>,
 }
 
-/// Makes a new version of a secret or config. [`Admitted::changes`] has the updated services.
+/// Makes a new version of a secret or config. [`Admitted::changes`] has the services to wait for: also those that have the content already, because their rollout may have failed.
 ///
 /// # Errors
 /// [`Refusal`] if the content is not valid or has another source, or if a service cannot change. Then nothing changes.
@@ -55,16 +60,28 @@ pub fn replace_file(
         super::generated_secrets::check_no_restore(state, stack)?;
     }
     let (mut scratch, mut warnings) = (Scratch::new(state), Vec::new());
+    let record = declaring_stack(state, &old).and_then(|name| state.stack(name));
+    let is_of_project = record.is_some_and(|stack| stack.reading() == Reading::Compose);
     let (new, _) = if let Object::Secret(file) = &old {
-        deploy::<SecretId, true>(&mut scratch, with_data(&file.spec, request.data), now, ids)?
+        deploy::<SecretId, true>(
+            &mut scratch,
+            with_data(&file.spec, request.data, is_of_project),
+            now,
+            ids,
+        )?
     } else if let Object::Config(file) = &old {
-        deploy::<ConfigId, false>(&mut scratch, with_data(&file.spec, request.data), now, ids)?
+        deploy::<ConfigId, false>(
+            &mut scratch,
+            with_data(&file.spec, request.data, is_of_project),
+            now,
+            ids,
+        )?
     } else {
         return Err(Refusal::invalid("only a secret or a config can be replaced"));
     };
     if let Some(stack) = declaring_stack(state, &old) {
         warnings.push(format!(
-            "change {what} in the files of stack {stack} too: their next deploy, a restart from their folder, or a rollback brings the earlier content back"
+            "change {what} in the files of stack {stack} too: their next deploy or a rollback brings the earlier content back"
         ));
     } else if new != old.key() {
         manual_files::record(&mut scratch, new);
@@ -88,9 +105,19 @@ pub fn replace_file(
 }
 
 /// The spec with `data`; without it, with any other content.
-fn with_data<const IS_SECRET: bool>(old: &FileSpec<IS_SECRET>, data: Option<&[u8]>) -> FileSpec<IS_SECRET> {
+fn with_data<const IS_SECRET: bool>(
+    old: &FileSpec<IS_SECRET>,
+    data: Option<&[u8]>,
+    is_of_project: bool,
+) -> FileSpec<IS_SECRET> {
     let other: &[u8] = if old.data == b"?" { b"!" } else { b"?" };
+    let mut labels = old.labels.clone();
+    if is_of_project {
+        labels.remove(UNLOADED_LABEL);
+        labels.insert(REPLACED_LABEL.to_owned(), "true".to_owned());
+    }
     FileSpec {
+        labels,
         data: data.unwrap_or(other).to_vec(),
         ..old.clone()
     }
@@ -154,13 +181,24 @@ fn obstacle_of_secret(state: &State, secret: &SecretSpec) -> Option<&'static str
     }
 }
 
+/// Whether a service is meant to run once for each deploy, or has done so.
+fn is_single_run(state: &State, user: &Service) -> bool {
+    let tasks = || state.tasks_of_service(user.id);
+    let has_completed = !user.is_stopped
+        && user.spec.task.restart.condition != RestartCondition::Any
+        && tasks().any(|task| user.is_current(task) && task.status.state == TaskState::Complete)
+        && !tasks().any(|task| task.is_live());
+    user.spec.schedule.is_none()
+        && (user.spec.mode.is_job() || is_awaited(state, &user.spec.name) || has_completed)
+}
+
 /// Why a service keeps its version of a file of `stack`, and how it gets the new one.
-fn reason_to_keep(user: &Service, stack: Option<&str>) -> Option<&'static str> {
+fn reason_to_keep(state: &State, user: &Service, stack: Option<&str>) -> Option<&'static str> {
     if stack_of_service(user) != stack {
         Some(
             "they are not in the same stack: deploy its stack, or remove and add the file with `rswarm service update`",
         )
-    } else if user.spec.one_off_of().is_some() || (user.spec.mode.is_job() && user.spec.schedule.is_none()) {
+    } else if user.spec.one_off_of().is_some() || is_single_run(state, user) {
         Some("an update would run this job again: its next deploy updates it")
     } else if user.rollout_waits() && !is_paused_by_failure(user) {
         Some("its rollout waits for you: end the rollout, and replace the content again")
@@ -183,7 +221,7 @@ fn update_users(
         .filter(|o| o.name() == old.name() && o.stack() == old.stack());
     let outdated = Vec::from_iter(versions.map(|o| o.key()).filter(|key| *key != new));
     let is_seen = |user: &Service| request.rights.has(Role::Read, stack_of_service(user));
-    let (file, mut updated) = (old.name(), Vec::new());
+    let (file, mut updated, mut unchanged) = (old.name(), Vec::new(), Vec::new());
     for user in state.services() {
         let name = if is_seen(user) {
             user.spec.name.as_str()
@@ -195,10 +233,14 @@ fn update_users(
                 "secret {file} cannot be replaced, because the routes of service {name} would distrust its running tasks at once: deploy that service first"
             )));
         }
+        let kept = reason_to_keep(state, user, old.stack());
         if !references_of_service(&user.spec).any(|key| outdated.contains(&key)) {
+            if kept.is_none() && references_of_service(&user.spec).any(|key| key == new) {
+                unchanged.push(user.id);
+            }
             continue;
         }
-        if let Some(why) = reason_to_keep(user, old.stack()) {
+        if let Some(why) = kept {
             warnings.push(format!(
                 "service {name} keeps the earlier content of {file}, because {why}"
             ));
@@ -212,14 +254,16 @@ fn update_users(
     super::placement::check(state, scratch, &updated)?;
     route::check(state, scratch, &updated, warnings)?;
     let dependents = dependencies::restart_dependents(state, scratch, updated.clone(), &[], now, warnings)?;
+    updated.extend(dependents);
+    unchanged.retain(|id| !updated.contains(id));
     let all = updated
-        .into_iter()
-        .chain(dependents)
-        .filter_map(|id| state.service(id));
+        .iter()
+        .chain(&unchanged)
+        .filter_map(|id| state.service(*id));
     let changes = all.filter(|user| is_seen(user)).map(|user| StackChange {
         key: Key::Service(user.id),
         name: user.spec.name.clone(),
-        verdict: StackVerdict::Updated,
+        verdict: StackVerdict::of_existing(unchanged.contains(&user.id)),
     });
     Ok(changes.collect())
 }
@@ -267,7 +311,7 @@ mod tests {
         sim.write_at(Level::REPLACED_FILES);
         let mut seed = user("seed");
         seed.mode = ServiceMode::GlobalJob;
-        seed.task.restart.condition = model::spec::RestartCondition::OnFailure;
+        seed.task.restart.condition = RestartCondition::OnFailure;
         let stack = StackSpec {
             namespace: "st".into(),
             services: vec![user("web"), seed],
@@ -325,16 +369,39 @@ mod tests {
             assert_eq!(sim.admit(made).changes, plan.changes);
             sim.run(30);
             assert_eq!(values(&sim), ["new", "old", "old"]);
-            assert!(
-                replace(&mut sim, "st_key", None, Some("new"))
-                    .unwrap()
-                    .txn
-                    .is_empty()
+            let again = replace(&mut sim, "st_key", None, Some("new")).unwrap();
+            assert!(again.txn.is_empty());
+            assert_eq!(
+                Vec::from_iter(again.changes.iter().map(|own| own.name.as_str())),
+                ["web"]
             );
             let made = rollback_service(&sim.state, "web", None, None, sim.now);
             sim.admit(made);
             sim.run(30);
         }
+    }
+
+    #[test]
+    fn a_migration_does_not_run_again() {
+        let (mut sim, mut web, mut migrate) = (cluster(), user("web"), user("migrate"));
+        migrate.task.restart.condition = RestartCondition::None;
+        web.task.depends_on.push(model::spec::Dependency {
+            service: "migrate".into(),
+            condition: model::spec::DependencyCondition::Completed,
+            optional: false,
+            restart: false,
+        });
+        let stack = StackSpec {
+            namespace: "st".into(),
+            services: vec![migrate, web],
+            secrets: vec![secret("st_key")],
+            ..StackSpec::default()
+        };
+        let made = deploy_stack(&sim.state, stack, false, sim.now, &mut sim.ids);
+        sim.admit(made);
+        let made = replace(&mut sim, "st_key", None, Some("new")).unwrap();
+        assert!(made.warnings.concat().contains("service migrate keeps"));
+        assert!(made.changes.iter().all(|own| own.name != "migrate"));
     }
 
     #[test]

@@ -148,7 +148,8 @@ fn objects_named<'a>(sight: Sight<'a>, name: &'a str) -> Vec<(SilencedKind, Opti
     let is_volume = state.volume(name).is_some() || state.nodes_with_files(name).next().is_some();
     let found = [
         is_node.then_some((SilencedKind::Node, None)),
-        (state.has_stack(name) || state.is_parent(name)).then_some((SilencedKind::Stack, Some(name))),
+        (state.has_stack(name) || state.is_parent(name) || state.follow(false, name).is_some())
+            .then_some((SilencedKind::Stack, Some(name))),
         service.map(|service| (SilencedKind::Service, stack_of_service(service))),
         is_volume.then(|| (SilencedKind::Volume, owner::of(state, name).stack())),
     ];

@@ -10,6 +10,16 @@ use model::spec::{
 
 use crate::state::{Kind, State, references};
 
+/// Label of a version from `secret replace` or `config replace`. Only a deploy of the project's file ends it, and no renewal.
+pub(crate) const REPLACED_LABEL: &str = "rswarm.project.replaced";
+
+pub(crate) fn is_replaced(state: &State, file: Key) -> bool {
+    state.object(file).is_some_and(|file| {
+        file.heading()
+            .is_some_and(|own| own.labels.contains_key(REPLACED_LABEL))
+    })
+}
+
 pub(crate) fn secret_path(file: &SecretRef) -> PathBuf {
     Path::new("/run/secrets").join(&file.target.name)
 }
@@ -152,6 +162,9 @@ pub(crate) fn copy_renewal(state: &State, service: &Service) -> Option<CopyRenew
     // A token may roll back too, so no path returns that the last deploy has dropped.
     origin.paths.retain(|path| {
         let [was, is] = [&named.task, task].map(|own| content_at(state, own, path));
+        if is.files.iter().any(|(_, key, _)| is_replaced(state, *key)) {
+            return false;
+        }
         let changed = BTreeSet::from_iter(was.files.symmetric_difference(&is.files).map(|(at, ..)| at));
         taken_back.extend(changed.into_iter().map(|at| CopiedPath {
             companion: path.companion.clone(),
