@@ -33,7 +33,7 @@ const UPDATE_ATTEMPTS: usize = 10;
 pub(crate) fn routes() -> Router {
     ACTIONS.iter().fold(Router::new(), |router, words| {
         let order = |Path(name): Path<String>| ActionOrder::new(words.action, &name, None);
-        let handlers = get(move |visit, name, fields| confirm(visit, order(name), fields))
+        let handlers = get(move |visit, name, fields| confirm(visit, order(name), fields, None))
             .post(move |visit, name, fields| act(visit, order(name), fields));
         router.route(&format!("/{}/{{name}}/{}", words.section, words.verb), handlers)
     })
@@ -43,11 +43,13 @@ fn page(visit: &Visit, order: &ActionOrder, content: Markup) -> Response {
     let (section, above) = match order.words.action {
         PageAction::RollBackStack
         | PageAction::RemoveStack
+        | PageAction::Unfollow
         | PageAction::StopStack
         | PageAction::StartStack => (Section::Stacks, &*order.name),
         PageAction::Volume(_) => (Section::Volumes, &*order.name),
         PageAction::Drain | PageAction::Activate => (Section::Nodes, &*order.name),
         PageAction::Revoke => (Section::Access, "Access"),
+        PageAction::TestReceiver | PageAction::RemoveReceiver => (Section::Notifications, "Notifications"),
         _ => (Section::Services, &*order.name),
     };
     let (title, back) = (
@@ -77,7 +79,13 @@ fn refusal(visit: &Visit, order: &ActionOrder, error: &PageError) -> Response {
     (error.status, page(visit, order, content)).into_response()
 }
 
-async fn confirm(visit: Visit, mut order: ActionOrder, fields: FormFields) -> Response {
+/// The form, below the `mistake` of the last attempt.
+async fn confirm(
+    visit: Visit,
+    mut order: ActionOrder,
+    fields: FormFields,
+    mistake: Option<PageError>,
+) -> Response {
     let more = async {
         order.number = fields.number(order.field())?;
         match order.words.action {
@@ -86,15 +94,20 @@ async fn confirm(visit: Visit, mut order: ActionOrder, fields: FormFields) -> Re
             PageAction::Revoke => token_facts(&visit.daemon, &mut order).await,
             PageAction::RemoveService => removal::service_form(&visit.daemon, &mut order).await,
             PageAction::RemoveStack => removal::stack_form(&visit.daemon, &order).await,
+            PageAction::Unfollow => removal::following_form(&visit.daemon, &mut order).await,
             PageAction::StopStack => switch::stop_form(&visit.daemon, &order).await,
             PageAction::StartStack => switch::start_form(&visit.daemon, &order).await,
             PageAction::Volume(action) => volumes::form(&visit.daemon, action, &mut order, &fields).await,
             _ => Ok(html! {}),
         }
     };
-    match more.await {
-        Ok(more) => page(&visit, &order, order.form(more)),
-        Err(error) => refusal(&visit, &order, &error),
+    match (more.await, mistake) {
+        (Ok(more), None) => page(&visit, &order, order.form(more)),
+        (Ok(more), Some(error)) => {
+            let content = html! { (failure(&error)) (order.form(more)) };
+            (error.status, page(&visit, &order, content)).into_response()
+        }
+        (Err(_), Some(error)) | (Err(error), None) => refusal(&visit, &order, &error),
     }
 }
 
@@ -168,7 +181,9 @@ async fn act(visit: Visit, mut order: ActionOrder, fields: FormFields) -> Respon
     let error = match carry_out(&visit.daemon, &mut order, &fields).await {
         Ok(warnings) => {
             let next = match order.words.action {
-                PageAction::RemoveService | PageAction::RemoveStack => format!("/{}", order.words.section),
+                PageAction::RemoveService | PageAction::RemoveStack | PageAction::Unfollow => {
+                    format!("/{}", order.words.section)
+                }
                 _ => order.page(),
             };
             receipts::keep(visit.key, &next, order.receipt(&warnings));
@@ -184,6 +199,13 @@ async fn act(visit: Visit, mut order: ActionOrder, fields: FormFields) -> Respon
         let stale = "Nothing was changed: the stack has changed since you saw the plan. Read the new plan.";
         let content = html! { div role="alert" { (parts::notice(Tone::Bad, stale)) } (order.form(plan)) };
         return (error.status, page(&visit, &order, content)).into_response();
+    }
+    let asks_for_name = matches!(
+        order.words.action,
+        PageAction::StopStack | PageAction::Unfollow | PageAction::RemoveStack | PageAction::RemoveService
+    );
+    if asks_for_name && error.status == StatusCode::BAD_REQUEST {
+        return confirm(visit, order, fields, Some(error)).await;
     }
     refusal(&visit, &order, &error)
 }
@@ -232,6 +254,21 @@ async fn carry_out(
         }
         PageAction::RemoveService => return removal::service(daemon, order, fields).await,
         PageAction::RemoveStack => return removal::stack(daemon, reference, fields).await,
+        PageAction::Unfollow => return removal::following(daemon, order, fields).await,
+        PageAction::TestReceiver => {
+            let request = wire::ReceiverRequest { name: reference };
+            daemon.receivers().test_receiver(request).await?;
+            return Ok(Vec::new());
+        }
+        PageAction::RemoveReceiver => {
+            let request = wire::ReceiverRequest { name: reference };
+            return Ok(daemon
+                .receivers()
+                .remove_receiver(request)
+                .await?
+                .into_inner()
+                .warnings);
+        }
         PageAction::StopStack => return switch::stop(daemon, &reference, fields).await,
         PageAction::StartStack => return switch::start(daemon, order, fields).await,
         PageAction::Volume(action) => return volumes::begin(daemon, action, order, fields).await,

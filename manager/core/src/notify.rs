@@ -123,7 +123,7 @@ pub fn plan(state: &State, now: Timestamp) -> Admitted {
             say_last_word(&mut next, envelope(state, receiver, now));
         } else if receiver.heartbeat.is_none() {
             // The owner has the rights again. No call is due that would end the failure.
-            if next.outbox.due.is_none() {
+            if next.outbox.due.is_none() && next.failing_since.is_some() {
                 (next.failure, next.failing_since) = (String::new(), None);
             }
             let (wanted, held) = problems(state, receiver, muted.get(receiver.name.as_str()));
@@ -229,6 +229,19 @@ pub fn test_message(state: &State, receiver: &Receiver, by: &str, now: Timestamp
         notices: vec![notice],
         ..envelope(state, receiver, now)
     }
+}
+
+/// Records why a test has failed; empty: it has not. That lasts until the next test or call, and is no problem, because no message waits.
+pub fn record_test(state: &State, seen: &Receiver, failure: &str) -> Admitted {
+    let mut admitted = Admitted::default();
+    if let Some(mut next) = state.receiver(&seen.name).cloned()
+        && (&next.address, &next.login) == (&seen.address, &seen.login)
+        && next.failing_since.is_none()
+    {
+        next.failure = format!("{failure:.400}");
+        put(state, &mut admitted, next);
+    }
+    admitted
 }
 
 /// Records the result of sending `seen.outbox.due`, or a heartbeat. All users of the stack read the cause of a failure, so it

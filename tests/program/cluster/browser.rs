@@ -354,7 +354,14 @@ fn a_receiver_is_added_and_silenced(tour: &Tour) -> Outcome {
         browser.wait("!(location.href + $('html').outerHTML).includes('s3cret')")?;
     }
     browser.shows("main", "reminders every 4h")?;
-    bed.ok(1, "notify rm typo")?;
+    browser.shows("main .badge.bad", "Failing")?;
+    contains(&bed.ok(1, "notify ls")?, "failing")?;
+    for (action, result) in [("pager/test", "has accepted"), ("typo/remove", "is removed")] {
+        browser.click(&format!("a[href='/receivers/{action}']"))?;
+        browser.click(".confirm form > button")?;
+        browser.shows("#receipt", result)?;
+    }
+    browser.wait("!$('main .badge.bad')")?;
 
     browser.click("a[href$='/silence']")?;
     browser.fill("[name=targets]", "shy")?;
@@ -414,6 +421,8 @@ fn a_stack_stops_and_starts(tour: &Tour) -> Outcome {
     let browser = tour.open("/stacks/desk")?;
     browser.wait("$('#q-tasks progress').max == 9 && $('#q-tasks progress').value >= 2")?;
     browser.click("a[href$=stop]")?;
+    browser.fill("[name=confirm]", &format!("dusk{ENTER}"))?;
+    browser.shows("main", "Type the name")?;
     browser.fill("[name=confirm]", "desk")?;
     browser.picture("stop")?;
     browser.click(".confirm button.danger")?;
@@ -436,6 +445,7 @@ fn a_stack_follows_branches(tour: &Tour) -> Outcome {
     git.push(&[("compose.yaml", idle), ("key", "word")])?;
     for (stack, field, value, shown) in [
         ("desk", "reference", "main", "Type the name desk"),
+        ("live", "reference", "mian", "no branch or tag mian"),
         ("live", "reference", "main", "live_web"),
         ("live", "reference", "main", "follows a repository already"),
         ("pre", "branches", "m*", "pre-ain"),
@@ -443,11 +453,19 @@ fn a_stack_follows_branches(tour: &Tour) -> Outcome {
         tour.open("/stacks")?.click("a[href='/follow']")?;
         browser.fill("[name=stack]", stack)?;
         browser.fill("[name=url]", &git.url("shop"))?;
+        browser.fill("[name=credential]", &format!("s3cret-{value}"))?;
         browser.fill(&format!("[name={field}]"), value)?;
         browser.click(".confirm button.primary")?;
         browser.shows("main", shown)?;
         browser.picture(&format!("follow-{stack}"))?;
+        browser.wait("!$('html').outerHTML.includes('s3cret')")?;
+        if value == "mian" {
+            browser.click("a[href$=unfollow]")?;
+            browser.click(".confirm button.danger")?;
+            browser.shows("#receipt", "follows no repository")?;
+        }
     }
+    contains(&tour.bed.ok(1, "follow inspect live")?, "live_follow-login")?;
     tour.open("/stacks")?
         .shows("#k-pre-ain [data-th=Parent]", "pre")?;
     browser.shows("#k-pre-ain [data-th=Ends]", "with the branch main")?;

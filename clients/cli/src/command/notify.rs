@@ -278,7 +278,7 @@ fn row(listed: ListedReceiver, silences: &[ListedSilence]) -> Result<Value, Fail
     let silences = silences.iter().filter(|own| own.receivers.contains(&r.name));
     let state = if listed.is_off {
         "off"
-    } else if r.failing_since.is_some() {
+    } else if !r.failure.is_empty() {
         "failing"
     } else {
         "active"

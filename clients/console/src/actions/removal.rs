@@ -1,10 +1,10 @@
-//! Removes a service or a stack, once the visitor has typed its name. Volumes stay.
+//! Removes a service, a stack or its following. Before tasks are removed, the visitor types the name.
 
 use std::collections::BTreeSet;
 
 use axum::http::StatusCode;
 use maud::{Markup, html};
-use proto::control::{RemoveRequest, RemoveStacksRequest};
+use proto::control::{FollowVerb, RemoveRequest, RemoveStacksRequest, SteerFollowRequest};
 use proto::types::Kind;
 
 use crate::error::PageError;
@@ -45,6 +45,49 @@ pub(super) async fn service_form(daemon: &Daemon, order: &mut ActionOrder) -> Re
         input type="hidden" name="seen" value=(seen);
         (order.name_field(true))
     })
+}
+
+pub(super) async fn following_form(daemon: &Daemon, order: &mut ActionOrder) -> Result<Markup, PageError> {
+    let unknown = || PageError::not_found("The stack follows no repository, or the leader does not answer.");
+    let (follow, _) = crate::pages::followed(daemon, &order.reference)
+        .await
+        .ok_or_else(unknown)?;
+    if follow.has_branches() {
+        order.arguments = " --purge".into();
+    }
+    Ok(html! {
+        (parts::facts(&[("Follows", html! { (follow.source()) })]))
+        @if follow.has_branches() {
+            (parts::notice(parts::Tone::Warn, "The stacks of all its branches are deleted, with the data in their volumes."))
+            input type="hidden" name="purge" value="on";
+            (order.name_field(true))
+        }
+    })
+}
+
+/// Returns the warnings of the daemon.
+pub(super) async fn following(
+    daemon: &Daemon,
+    order: &mut ActionOrder,
+    fields: &FormFields,
+) -> Result<Vec<String>, PageError> {
+    let purge = fields.has("purge", "on");
+    if purge {
+        fields.confirm_name(&order.reference)?;
+        order.arguments = " --purge".into();
+    }
+    let request = SteerFollowRequest {
+        name: order.reference.clone(),
+        is_service: false,
+        verb: FollowVerb::End.into(),
+        purge,
+    };
+    Ok(daemon
+        .follows()
+        .steer_follow(request)
+        .await?
+        .into_inner()
+        .warnings)
 }
 
 pub(super) async fn stack_form(daemon: &Daemon, order: &ActionOrder) -> Result<Markup, PageError> {

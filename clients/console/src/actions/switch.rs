@@ -12,7 +12,6 @@ use crate::error::PageError;
 use crate::form::FormFields;
 use crate::stops;
 use crate::view::actions::{ActionOrder, quoted};
-use crate::view::stack::runs_once;
 use crate::view::{parts, volume};
 use crate::visit::Daemon;
 
@@ -70,10 +69,18 @@ pub(super) async fn stop(
 /// It also lists running services, because a stop may reach them before the form is sent.
 pub(super) async fn start_form(daemon: &Daemon, order: &ActionOrder) -> Result<Markup, PageError> {
     let services = members(daemon, &order.reference).await?;
+    let counted = crate::pages::services(daemon, &[format!("stack={}", order.reference)], 0, 0)
+        .await?
+        .rows;
+    let runs_once = |service: &Service| {
+        counted
+            .iter()
+            .any(|own| own.service.id == service.id && own.runs_once())
+    };
     Ok(html! { @for service in &services { p { label {
         input type="checkbox" name="service" value=(service.spec.name) checked[!runs_once(service)];
         " " (service.spec.name) " "
-        span.muted { @if runs_once(service) { "a job, which would run again" } @else if service.is_stopped { "stopped" } }
+        span.muted { @if runs_once(service) { "would do its work again" } @else if service.is_stopped { "stopped" } }
     } } } })
 }
 

@@ -30,7 +30,7 @@ pub(super) async fn stacks(visit: Visit, query: PageQuery) -> Response {
             lists::nothing_runs("No stacks yet"),
         );
         let mut parts = lists::page("Stacks", &query, &list, rows, none);
-        parts.insert(1, ("setup", stack::setup(None, true, &visit.rights)));
+        parts.insert(1, ("setup", stack::setup(None, None, &visit.rights)));
         Ok(parts)
     })
     .await

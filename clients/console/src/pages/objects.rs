@@ -51,7 +51,7 @@ pub(super) async fn stack(visit: Visit, Path(name): Path<String>, query: PageQue
             ("origin", stack::origin(&history, followed.as_ref(), now())),
             ("services", list),
             ("children", stack::children(&children, now())),
-            ("setup", stack::setup(Some(name.as_str()), followed.is_none(), &visit.rights)),
+            ("setup", stack::setup(Some(name.as_str()), followed.as_ref().map(|own| &own.0), &visit.rights)),
             ("quota", quota),
             ("routes", routes),
             ("volumes", volumes),

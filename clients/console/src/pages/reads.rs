@@ -167,7 +167,7 @@ pub(super) async fn service(daemon: &Daemon, reference: &str) -> Result<CountedS
 }
 
 /// Lists services; see [`list`].
-pub(super) async fn services(
+pub(crate) async fn services(
     daemon: &Daemon,
     filters: &[String],
     offset: u32,

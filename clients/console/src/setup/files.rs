@@ -105,6 +105,9 @@ async fn form(
             @else { p { "A rollout replaces the tasks of " (links("services", &plan.services)) } }
             @if kind == Kind::Secret { p { "A new file does not change the password inside a database. Change it there first." } }
             @for warning in &plan.warnings { (parts::notice(Tone::Warn, parts::sentence(warning))) }
+            @if version != object.meta().version.to_string() {
+                p { "The config has changed meanwhile. Copy your edit, and " a href={ (path(kind, name)) "/replace" } { "open the present content" } "." }
+            }
             input type="hidden" name="version" value=(version);
             label.field {
                 "New content, with all its spaces and line ends"

@@ -3,8 +3,11 @@
 use axum::http::StatusCode;
 use axum::response::Response;
 use maud::html;
+use model::access::Role;
 use model::object::{FollowOption, FollowedRepository};
-use proto::control::{FollowChange, FollowStackRequest, ListFollowsRequest};
+use model::spec::{STACK_LABEL, SecretSpec};
+use proto::control::{self as wire, FollowChange, FollowStackRequest, ListFollowsRequest};
+use proto::types::Kind;
 use tonic::Code;
 
 use super::text_field;
@@ -38,7 +41,12 @@ fn page(visit: &Visit, fields: &FormFields, error: Option<&PageError>) -> Respon
             (text_field(fields, "path", "Folder in the repository", "the top"))
             (text_field(fields, "file", "File in that folder", "compose.yaml"))
         }
-        (text_field(fields, "secret", "Name of the secret with the ssh key or token", "none: the repository is public"))
+        label.field {
+            "Token, USER:PASSWORD or private ssh key"
+            @if !fields.get("credential").is_empty() { " (enter it again)" }
+            textarea.mono name="credential" rows="2" placeholder="none: the repository is public" autocomplete="off" autocapitalize="off" spellcheck="false" {}
+        }
+        (text_field(fields, "secret", "Or the name of a secret that has it", "none"))
         (switch("swarm", "Read the file as a stack file of Swarm"))
         @if visit.rights.is_admin() { (switch("build", "Always build images; the stacks of a pattern build only with this")) }
         (switch("change-origin", "Replace a stack of another origin; data in its project folder does not come along"))
@@ -56,11 +64,17 @@ fn page(visit: &Visit, fields: &FormFields, error: Option<&PageError>) -> Respon
     )
 }
 
-pub(super) async fn show(visit: Visit, query: FormFields) -> Response {
-    page(&visit, &super::stack_of(&query), None)
+pub(super) async fn show(visit: Visit, query: FormFields) -> Result<Response, PageError> {
+    if visit.rights.strongest() < Some(Role::Deploy) {
+        return Err(PageError::new(
+            StatusCode::FORBIDDEN,
+            "You need the role deploy to follow a repository.",
+        ));
+    }
+    Ok(page(&visit, &super::stack_of(&query), None))
 }
 
-fn request(fields: &FormFields) -> FollowStackRequest {
+fn request(fields: &FormFields, secret: String) -> FollowStackRequest {
     use FollowOption as O;
     let folders = fields
         .get("path")
@@ -72,7 +86,7 @@ fn request(fields: &FormFields) -> FollowStackRequest {
         branches: fields.get("branches").into(),
         path: Vec::from_iter(folders).join("/"),
         files: Vec::from_iter(Some(fields.get("file").to_owned()).filter(|file| !file.is_empty())),
-        secret: fields.get("secret").into(),
+        secret,
         has_swarm_dialect: fields.has("swarm", "on"),
         build: fields.has("build", "on"),
         take_over: fields.has("change-origin", "on"),
@@ -94,6 +108,46 @@ fn request(fields: &FormFields) -> FollowStackRequest {
     }
 }
 
+/// Returns the name of the secret that opens the repository. A typed credential replaces that of an earlier attempt.
+async fn store_credential(daemon: &Daemon, fields: &FormFields) -> Result<String, PageError> {
+    let [stack, credential, named] = ["stack", "credential", "secret"].map(|name| fields.get(name));
+    if credential.is_empty() {
+        return Ok(named.into());
+    }
+    if !named.is_empty() {
+        return Err(PageError::new(
+            StatusCode::BAD_REQUEST,
+            "Give either a token or key, or the name of a secret.",
+        ));
+    }
+    let mut secret = SecretSpec {
+        name: format!("{stack}_follow-login"),
+        data: credential.replace("\r\n", "\n").into_bytes(),
+        ..SecretSpec::default()
+    };
+    secret.labels.insert(STACK_LABEL.to_owned(), stack.to_owned());
+    let request = wire::CreateRequest {
+        spec: Some(wire::Spec {
+            spec: Some(wire::spec::Spec::Secret((&secret).into())),
+        }),
+        no_resolve_image: false,
+    };
+    match daemon.control().create(request).await {
+        Ok(_) => {}
+        Err(status) if status.code() == Code::AlreadyExists => {
+            let request = wire::ReplaceFileRequest {
+                kind: Kind::Secret.into(),
+                reference: secret.name.clone(),
+                version: 0,
+                data: Some(secret.data.clone()),
+            };
+            daemon.control().replace_file(request).await?;
+        }
+        Err(status) => return Err(status.into()),
+    }
+    Ok(secret.name)
+}
+
 /// Returns the warnings of the daemon.
 async fn begin(daemon: &Daemon, fields: &FormFields) -> Result<Vec<String>, PageError> {
     let stack = fields.get("stack");
@@ -108,7 +162,7 @@ async fn begin(daemon: &Daemon, fields: &FormFields) -> Result<Vec<String>, Page
         Err(status) => return Err(status.into()),
         Ok(_) => {
             let text = format!(
-                "The stack {stack} follows a repository already: change its options with `rswarm stack follow`."
+                "The stack {stack} follows a repository already: press Unfollow on its page first, or change its options with `rswarm stack follow`."
             );
             return Err(PageError::new(StatusCode::CONFLICT, text));
         }
@@ -119,9 +173,10 @@ async fn begin(daemon: &Daemon, fields: &FormFields) -> Result<Vec<String>, Page
     {
         fields.confirm_name(stack)?;
     }
+    let secret = store_credential(daemon, fields).await?;
     Ok(daemon
         .follows()
-        .follow_stack(request(fields))
+        .follow_stack(request(fields, secret))
         .await?
         .into_inner()
         .warnings)

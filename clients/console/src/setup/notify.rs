@@ -195,11 +195,11 @@ async fn add_receiver(visit: Visit, fields: FormFields) -> Response {
         Ok(created) => created,
         Err(error) => return receiver_page(&visit, &fields, Some(&error)),
     };
-    let request = ReceiverRequest { name: name.clone() };
+    let request = ReceiverRequest { name };
     let tested = visit.daemon.receivers().test_receiver(request).await;
     if let Err(status) = &tested {
         warnings.push(format!(
-            "The receiver was added, but {}. If a setting is wrong, run `rswarm notify rm {name}`, and add it again.",
+            "The receiver was added, but {}. If a setting is wrong, remove it, and add it again.",
             status.message()
         ));
     }

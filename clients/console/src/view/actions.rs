@@ -21,6 +21,9 @@ pub(crate) enum PageAction {
     RollBackStack,
     StopStack,
     StartStack,
+    Unfollow,
+    TestReceiver,
+    RemoveReceiver,
     Drain,
     Activate,
     Revoke,
@@ -55,7 +58,7 @@ pub(crate) struct ActionWords {
 
 /// All actions.
 #[rustfmt::skip]
-pub(crate) static ACTIONS: [ActionWords; 20] = [
+pub(crate) static ACTIONS: [ActionWords; 23] = [
     ActionWords { action: PageAction::Scale, section: "services", verb: "scale", label: "Scale", is_disruptive: false,
         command: "service scale {}", effect: "A lower number stops tasks of {}.", done: "The service {} was scaled." },
     ActionWords { action: PageAction::Restart, section: "services", verb: "restart", label: "Restart", is_disruptive: true,
@@ -81,6 +84,13 @@ pub(crate) static ACTIONS: [ActionWords; 20] = [
     ActionWords { action: PageAction::StartStack, section: "stacks", verb: "start", label: "Start", is_disruptive: false,
         command: "compose -p {} start", done: "The start of {} has begun.",
         effect: "The chosen services of {} start if they are stopped or have ended. Running tasks stay." },
+    ActionWords { action: PageAction::Unfollow, section: "stacks", verb: "unfollow", label: "Unfollow", is_disruptive: true,
+        command: "stack unfollow {}", done: "The stack {} follows no repository any more.",
+        effect: "New commits no longer reach {}, and the options of its following are forgotten. Its own services and secrets stay." },
+    ActionWords { action: PageAction::TestReceiver, section: "receivers", verb: "test", label: "Test", is_disruptive: false,
+        command: "notify test {}", effect: "The receiver {} gets a test message.", done: "The receiver {} has accepted the test." },
+    ActionWords { action: PageAction::RemoveReceiver, section: "receivers", verb: "remove", label: "Remove", is_disruptive: true,
+        command: "notify rm {}", effect: "The receiver {} gets no more messages, and its address is forgotten.", done: "The receiver {} is removed." },
     ActionWords { action: PageAction::Drain, section: "nodes", verb: "drain", label: "Drain", is_disruptive: true,
         command: "node drain {}", effect: "The tasks of {} move to other nodes, and it gets no new ones.", done: "The tasks of {} are moving to other nodes." },
     ActionWords { action: PageAction::Activate, section: "nodes", verb: "activate", label: "Activate", is_disruptive: false,
@@ -161,6 +171,7 @@ impl ActionOrder {
     pub(crate) fn page(&self) -> String {
         match self.words.action {
             PageAction::Revoke => "/access".into(),
+            PageAction::TestReceiver | PageAction::RemoveReceiver => "/notifications".into(),
             _ => parts::path(self.words.section, &self.reference),
         }
     }

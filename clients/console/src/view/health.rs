@@ -58,6 +58,14 @@ impl CountedService {
         self.service.job.is_none() && self.status.running + done < self.status.desired
     }
 
+    /// Whether a start would repeat work: it is a job without a schedule, or all its tasks have completed by themselves.
+    pub(crate) fn runs_once(&self) -> bool {
+        let is_done = self
+            .tally
+            .is_some_and(|tally| tally.completed >= tally.total.max(1));
+        self.service.spec.schedule.is_none() && (self.service.spec.mode.is_job() || is_done)
+    }
+
     /// The tone and the word for the service.
     pub(crate) fn health(&self) -> Badge {
         // Without a problem, a shortage or a rollback is a passing state.

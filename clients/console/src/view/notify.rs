@@ -6,6 +6,7 @@ use model::access::{Rights, Role};
 use model::notify::{Receiver, Silence};
 use proto::control::ListedSilence;
 
+use super::actions::{ActionOrder, PageAction};
 use super::parts::{Tone, ago, ahead, badge, card, cut, heading, sentence, table};
 
 /// The content of the page. Each receiver comes with whether it is off.
@@ -28,8 +29,8 @@ pub(crate) fn content(
         "Nothing is silenced.",
     );
     let receivers = list(
-        &["Name", "State", "Address", "Gets", "Last message", "Cause"],
-        html! { @for (receiver, is_off) in receivers { (receiver_row(receiver, *is_off, now)) } },
+        &["Name", "State", "Address", "Gets", "Last message", "Cause", ""],
+        html! { @for (receiver, is_off) in receivers { (receiver_row(receiver, *is_off, rights, now)) } },
         "No receivers yet. Add one to hear of problems on your phone, in a chat or by mail.",
     );
     html! { (heading(&[], "Notifications", buttons)) (card("Silences", silences)) (card("Receivers", receivers)) }
@@ -50,11 +51,11 @@ fn silence_row(listed: &ListedSilence, rights: &Rights, now: Timestamp) -> Marku
     } }
 }
 
-fn receiver_row(receiver: &Receiver, is_off: bool, now: Timestamp) -> Markup {
-    let state = match (is_off, receiver.failing_since) {
+fn receiver_row(receiver: &Receiver, is_off: bool, rights: &Rights, now: Timestamp) -> Markup {
+    let state = match (is_off, receiver.failure.is_empty()) {
         (true, _) => badge(Tone::Bad, "Off"),
-        (false, Some(_)) => badge(Tone::Bad, "Failing"),
-        (false, None) => badge(Tone::Good, "Active"),
+        (false, false) => badge(Tone::Bad, "Failing"),
+        (false, true) => badge(Tone::Good, "Active"),
     };
     html! { tr {
         td { strong { (receiver.name) } }
@@ -63,6 +64,11 @@ fn receiver_row(receiver: &Receiver, is_off: bool, now: Timestamp) -> Markup {
         td.wrap { (client::notify::subscriptions(receiver)) }
         td { @if let Some(at) = receiver.outbox.told_at { (ago(at, now)) } }
         td.wrap { (sentence(&receiver.failure)) }
+        td { @if rights.is_admin() || (receiver.stack.is_some() && rights.has(Role::Deploy, receiver.stack.as_deref())) {
+            .actions { @for action in [PageAction::TestReceiver, PageAction::RemoveReceiver] {
+                (ActionOrder::new(action, &receiver.name, None).link())
+            } }
+        } }
     } }
 }
 

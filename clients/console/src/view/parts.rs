@@ -196,7 +196,8 @@ pub(crate) fn with_code(text: &str) -> Markup {
 pub(crate) fn ahead(at: Timestamp, now: Timestamp) -> Markup {
     let text = match at.since(now).as_secs() {
         0..60 => "within a minute".into(),
-        seconds => format!("in {}", rough_duration(seconds).to_lowercase()),
+        // The words round down, so a period that has just begun would lose a whole unit.
+        seconds => format!("in {}", rough_duration(seconds + seconds / 50).to_lowercase()),
     };
     html! { time title=(time::shown(at.0)) { (text) } }
 }

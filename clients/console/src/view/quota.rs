@@ -26,7 +26,7 @@ pub(crate) fn of_stack(reply: &ListPoliciesReply) -> Markup {
         td.num { (spaced(&resource.show_use(one.used, one.unbounded))) }
         td.num { (spaced(&resource.show(bound))) }
         td { @if bound > 0 { progress max=(bound) value=(one.used) aria-label=(name(resource)) {} } }
-        td.wrap { (cut(&one.parts.join(", "))) }
+        td.wrap { (cut(&one.parts.join(", ").replace(&format!("{}: ", one.resource), ""))) }
     } } };
     if rows.0.is_empty() {
         return rows;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use maud::{Markup, html};
 use model::Timestamp;
 use model::access::{Rights, Role};
-use model::object::{Follow, Service, Transient, TransientLife};
+use model::object::{Follow, Transient, TransientLife};
 use proto::control::StackHistoryReply;
 
 use super::actions;
@@ -30,18 +30,13 @@ pub(crate) fn grouped(
     stacks.into_iter().collect()
 }
 
-/// Whether a service is a job that each start runs again.
-pub(crate) fn runs_once(service: &Service) -> bool {
-    service.spec.mode.is_job() && service.spec.schedule.is_none()
-}
-
 /// The state of a stack, which is that of its worst service.
 fn state(services: &[CountedService]) -> Markup {
     let troubled = services
         .iter()
         .filter(|counted| counted.health().0 < Tone::Busy)
         .count();
-    let lasting = || services.iter().filter(|counted| !runs_once(&counted.service));
+    let lasting = || services.iter().filter(|counted| !counted.runs_once());
     let stopped = lasting().filter(|counted| counted.service.is_stopped).count();
     match services.iter().map(|counted| counted.health().0).min() {
         Some(tone @ (Tone::Bad | Tone::Warn)) => {
@@ -71,7 +66,7 @@ pub(crate) fn children(children: &[Transient], now: Timestamp) -> Markup {
 }
 
 /// The buttons for the login and the repository of a stack; without a name, of one that the visitor types.
-pub(crate) fn setup(name: Option<&str>, may_follow: bool, rights: &Rights) -> Markup {
+pub(crate) fn setup(name: Option<&str>, follow: Option<&Follow>, rights: &Rights) -> Markup {
     let role = if name.is_some() {
         rights.role_in(name)
     } else {
@@ -81,7 +76,8 @@ pub(crate) fn setup(name: Option<&str>, may_follow: bool, rights: &Rights) -> Ma
         .map(|name| format!("?stack={}", encoded(name)))
         .unwrap_or_default();
     html! { @if role >= Some(Role::Deploy) { .toolbar {
-        @if may_follow { a.button href={ "/follow" (query) } { "Follow a repository" } }
+        @if follow.is_none() { a.button href={ "/follow" (query) } { "Follow a repository" } }
+        @if let Some(own) = follow.filter(|own| own.parent.is_none()) { a.button href={ (path("stacks", &own.name)) "/unfollow" } { "Unfollow" } }
         a.button href={ "/registry-login" (query) } { "Set a registry login" }
     } } }
 }

@@ -23,6 +23,17 @@ use crate::visit::Visit;
 
 const NOW: Timestamp = Timestamp(100_000_000);
 
+#[test]
+fn a_completed_migration_that_stays_stopped_leaves_its_stack_running() {
+    for (completed, word) in [(2, "Running"), (1, "Partly stopped")] {
+        let mut migration = service("migrate", 0, 2, None);
+        migration.tally = Some(JobTally { completed, total: 2 });
+        Arc::make_mut(&mut migration.service).is_stopped = true;
+        let stacks = [("shop".to_owned(), vec![service("web", 1, 1, None), migration])];
+        assert!(stack::list(&stacks, &[], NOW).0.contains(word), "{word}");
+    }
+}
+
 fn service(name: &str, running: u64, desired: u32, rollout: Option<UpdateState>) -> CountedService {
     let mode = ServiceMode::Replicated { replicas: desired };
     let spec = ServiceSpec {

@@ -373,6 +373,17 @@ fn a_failure_for_lack_of_rights_ends_without_a_message() {
 }
 
 #[test]
+fn the_result_of_a_test_stays_and_raises_no_alarm() {
+    let mut sim = with_receiver(wanted(None));
+    for failure in ["refused", ""] {
+        sim.commit(record_test(&sim.state, &wanted(None), failure).txn);
+        assert!(told(&mut sim, 3).is_empty());
+        let stored = sim.state.receiver("team").unwrap();
+        assert_eq!((stored.failure.as_str(), stored.failing_since), (failure, None));
+    }
+}
+
+#[test]
 fn the_cluster_can_shorten_the_wait_for_a_flapping_problem() {
     let mut receiver = wanted(None);
     receiver.outbox.known.push(Notice {

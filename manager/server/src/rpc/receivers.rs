@@ -25,6 +25,8 @@ use crate::node::Manager;
 
 /// Longest wait for the answer to a test. A manager that has forwarded the call waits 15 s.
 const TEST_LIMIT: Duration = Duration::from_secs(12);
+/// Longest wait for the write of its result.
+const RECORD_LIMIT: Duration = Duration::from_secs(2);
 /// Number of tests of one stack that may follow each other at once. A wrong script must not get the leader banned by a shared server.
 const TEST_BURST: u32 = 10;
 /// Time between two tests after a burst.
@@ -245,15 +247,21 @@ impl Receivers for ReceiversRpc {
             receiver.heartbeat.is_none().then_some(&message),
             may_reach_host,
         );
-        let why = match tokio::time::timeout(TEST_LIMIT, sent).await {
-            Ok(Ok(())) => {
-                let answer = format!("Receiver {name} has accepted the test");
-                return Ok(Response::new(wire::TestReceiverReply { answer }));
-            }
-            Ok(Err(error)) => error.cause,
-            Err(_) => {
-                format!("the server has not answered within {TEST_LIMIT:?}: check its port and the firewall")
-            }
+        let failure = match tokio::time::timeout(TEST_LIMIT, sent).await {
+            Ok(result) => result.err().map(|error| error.cause),
+            Err(_) => Some(format!(
+                "the server has not answered within {TEST_LIMIT:?}: check its port and the firewall"
+            )),
+        };
+        let (seen, cause) = (receiver.clone(), failure.clone().unwrap_or_default());
+        let writer = self.0.require_cluster()?.writer.clone();
+        let written = writer.write(move |state, _, _| Ok(notify::record_test(state, &seen, &cause)));
+        if !matches!(tokio::time::timeout(RECORD_LIMIT, written).await, Ok(Ok(_))) {
+            tracing::warn!("the result of the test of receiver {name} may not be stored");
+        }
+        let Some(why) = failure else {
+            let answer = format!("Receiver {name} has accepted the test");
+            return Ok(Response::new(wire::TestReceiverReply { answer }));
         };
         // With the code `Unavailable`, clients would repeat the call.
         Err(Status::failed_precondition(format!(
