@@ -8,7 +8,7 @@ use model::Level;
 use model::object::{Object, SourceRole};
 use model::spec::{ProjectFacts, Reading, ServiceSpec, StackSource, StackSpec};
 
-use super::places::is_on_node;
+use super::places::{DataPlace, is_on_node};
 use crate::admit::releases;
 use crate::stacks::{last_services, remembered_services};
 use crate::state::State;
@@ -108,6 +108,39 @@ impl<'a> ProjectCase<'a> {
         let reading = self.state.stack(self.request.name).map(|stack| stack.reading());
         let is_trusted = self.state.level() < Level::SOURCES && reading == Some(Reading::Compose);
         !mounts_here.max().unwrap_or(is_trusted)
+    }
+
+    /// The source of the command, if the last deploy came from the same place.
+    fn repeated_source(&self) -> Option<&StackSource> {
+        let last = self.known?;
+        self.request.source.filter(|here| last.has_place_of(here))
+    }
+
+    /// Whether this data belongs to another origin. A deployed copy of a project owns the folders inside it.
+    pub(super) fn is_foreign_to(&self, data: &DataPlace<'_>) -> bool {
+        let owns = |here: &StackSource| data.is_in_sight && Path::new(&data.name).starts_with(&here.folder);
+        self.is_foreign() && !self.repeated_source().is_some_and(owns)
+    }
+
+    /// Whether the files may never have had the mount of this data, as in a clone without the override file.
+    /// An earlier deploy from here does not rule that out, because it may have selected other services.
+    pub(super) fn may_overlook(&self, data: &DataPlace<'_>) -> bool {
+        self.is_foreign_to(data) && self.whole_copy().is_none()
+    }
+
+    /// The source of a deploy from here that has read the same as the last one from the origin of the data.
+    fn whole_copy(&self) -> Option<&StackSource> {
+        let (here, first) = (self.repeated_source()?, self.known?.place_of_data());
+        let history = &self.state.stack(self.request.name)?.history;
+        let sources = || history.iter().filter_map(|r| r.source.as_deref());
+        let original = sources().rfind(|source| source.has_place_of(&first))?;
+        sources().find(|copy| {
+            copy.has_place_of(here)
+                && !copy.files.is_empty()
+                && copy.compose_files == original.compose_files
+                && copy.files == original.files
+                && copy.variables == original.variables
+        })
     }
 }
 

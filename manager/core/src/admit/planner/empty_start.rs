@@ -22,7 +22,6 @@ pub(super) fn check(case: &ProjectCase<'_>) -> Vec<String> {
     data.retain(|was| !(was.is_empty(state, facts) || (stack.changes_origin && was.is_folder())));
     let kept = case.remembered.iter().filter(|old| is_kept(stack, &old.name));
     let written = Vec::from_iter(kept.map(|old| &**old).chain(&stack.services).flat_map(written_by));
-    let is_foreign = case.is_foreign();
     let mut reasons = facts.reasons_against_empty_start();
     let is_project = stack.reading == Reading::Compose;
     for new in stack.services.iter().filter(|new| is_project || has_claims(new)) {
@@ -34,7 +33,8 @@ pub(super) fn check(case: &ProjectCase<'_>) -> Vec<String> {
         for was in data.iter().filter(|was| !was.is_kept_in(&mounted)) {
             let writer = &was.service.name;
             // The folder of a clone is at best a copy of unknown age.
-            let is_copy = was.is_folder() && (is_foreign || case.is_in_other_checkout(&was.name));
+            let is_copy =
+                was.is_folder() && (case.is_foreign_to(was) || case.is_in_other_checkout(&was.name));
             let empty = gained.iter().find(|is| {
                 replaces(case, (was, is), &written)
                     && (is.is_empty(state, facts) || is.is_made_unseen() || (is_copy && is.is_folder()))
@@ -43,7 +43,7 @@ pub(super) fn check(case: &ProjectCase<'_>) -> Vec<String> {
                 Some(is) => is.describe(state),
                 None if *writer == new.name
                     && gained.is_empty()
-                    && (is_foreign || is_needed(was, &mounted, &written)) =>
+                    && (case.may_overlook(was) || is_needed(was, &mounted, &written)) =>
                 {
                     format!("an empty {}", was.mount.target)
                 }
@@ -148,7 +148,7 @@ fn replaces(
     let is_at_target = from.starts_with(to) || to.starts_with(from);
     let has_same_image = image_name(was.service) == image_name(new);
     // A chart or a clone changes mounts that the user has not edited.
-    let is_unnoticed = has_claims(new) || case.is_foreign();
+    let is_unnoticed = has_claims(new) || case.may_overlook(was);
     let succeeds = if writer == name {
         is_at_target || is_unnoticed || !has_same_image || has_variable_in(new, to)
     } else if !case.is_new(name) || !case.is_orphan(writer) || was.is_kept_in(written) {

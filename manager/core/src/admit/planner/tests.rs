@@ -470,6 +470,43 @@ fn an_empty_volume_is_refused_only_where_the_program_looks_for_its_data() {
 }
 
 #[test]
+fn a_deployed_copy_may_drop_the_mounts_that_it_has_had() {
+    // The copy first deploys only the service 1, which has the folder. The service 0 has the volume.
+    for (text, edited, target, is_refused) in [
+        ("whole", 0, "/import", false),
+        ("whole", 0, "/data", true),
+        ("partial", 0, "/import", true),
+        ("partial", 1, "/import", false),
+        ("partial", 1, "/data", true),
+    ] {
+        let (first, mut sim) = (with_backup(1), Sim::new(2));
+        sim.write_at(model::Level::DECLINED_DATA);
+        let request = |world: &ProjectWorld, text: &str, lowest_role: usize| {
+            let mut stack = world.request(&first, |service| service.role >= lowest_role);
+            for service in &mut stack.services {
+                service.task.container.env.clear();
+            }
+            Arc::make_mut(stack.source.as_mut().unwrap()).files =
+                [("compose.yaml".into(), text.into())].into();
+            stack
+        };
+        deploy(&mut sim, request(&first, "whole", 0));
+        let mut copy = first.clone();
+        (copy.folder, copy.is_copy) = ("/b/shop", true);
+        copy.data.push("1:/b/shop/saved".into());
+        let mut stack = request(&copy, text, 1);
+        stack.starts_empty = true;
+        deploy(&mut sim, stack);
+        copy.services[edited].sources[0].0 = "shop_new".into();
+        copy.services[edited].target = target;
+        let mut stack = request(&copy, "edited", 0);
+        let verdict = admit_deploy(&sim.state, &mut stack, false);
+        assert_eq!(verdict.is_err(), is_refused, "{text} {edited} {target}");
+        assert!(is_refused || stack.source.unwrap().data_origin.is_some());
+    }
+}
+
+#[test]
 fn only_start_empty_declines_data_in_docker_and_later_deploys_keep_that() {
     let (world, mut sim) = (with_backup(1), Sim::new(2));
     sim.write_at(model::Level::DECLINED_DATA);
