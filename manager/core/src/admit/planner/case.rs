@@ -134,13 +134,8 @@ impl<'a> ProjectCase<'a> {
         let history = &self.state.stack(self.request.name)?.history;
         let sources = || history.iter().filter_map(|r| r.source.as_deref());
         let original = sources().rfind(|source| source.has_place_of(&first))?;
-        sources().find(|copy| {
-            copy.has_place_of(here)
-                && !copy.files.is_empty()
-                && copy.compose_files == original.compose_files
-                && copy.files == original.files
-                && copy.variables == original.variables
-        })
+        sources()
+            .find(|copy| copy.has_place_of(here) && !copy.files.is_empty() && copy.has_texts_of(original))
     }
 }
 
