@@ -75,7 +75,9 @@ impl Judge for Servers {
             replay.verdict.difference =
                 candidate.difference(index, step, step.line().verb, ending, || replay.settle(step));
             // The new container writes other marks, so the later answers of Compose do not apply.
-            if replay.verdict.difference.is_some() || replay.verdict.excused.contains(WHOLE_SERVICES) {
+            replay.verdict.ends_early =
+                replay.verdict.difference.is_none() && replay.verdict.excused.contains(WHOLE_SERVICES);
+            if replay.verdict.difference.is_some() || replay.verdict.ends_early {
                 break;
             }
             replay.player.watch.end_step();
