@@ -306,7 +306,7 @@ impl Frontend for CommitFrontend<'_> {
                 .seen
                 .parent
                 .as_ref()
-                .map(|parent| format!(" --build {parent}"));
+                .map(|parent| format!(" --build URL {parent}"));
             return Err(Setback::lasting(format!(
                 "service {service} needs a build, and only an administrator may build, as with `rswarm up`: push the image to a registry and name it under `image`, or let an administrator run `rswarm stack follow{}`",
                 rest.unwrap_or_default()

@@ -302,6 +302,11 @@ pub(crate) fn only_its_branch_or_its_time_ends_a_stack(bed: &Bed) -> Outcome {
     bed.ok(1, "stack unfollow --purge pre")?;
     lists(bed, "stack", 1)?;
     bed.runs(1, "pre-7_web", 1)?;
+    bed.ok(1, &format!("{up} -d --expires 1h --parent pre -p pre-8"))?;
+    bed.ok(1, "down -p pre-8")?;
+    lists(bed, "stack", 2)?;
+    bed.ok(1, "down -v -p pre-8")?;
+    lists(bed, "stack", 1)?;
     // On a busy machine, the stack may end before this command does.
     bed.types(1, &format!("{up} -d --expires 1s --parent pre -p pre-7"))?;
     nothing_is_left(bed)?;

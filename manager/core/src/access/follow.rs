@@ -354,6 +354,11 @@ pub fn follow_stack(sight: Sight<'_>, mut wanted: Follow) -> Result<Admitted, Re
         .and(check_interval(wanted.interval))
         .map_err(no)?;
     branches::check_order(state, &name, repository)?;
+    if wanted.has_branches() && repository.build && !sight.rights.is_admin() {
+        return Err(Refusal::invalid(format!(
+            "stack {name} was not changed: its branches would get your rights, and --build needs those of an administrator: ask one to run this command, or end the builds with --unset build"
+        )));
+    }
     if !repository.reach.is_empty() {
         level::require(state, Level::REACH, &format!("stack {name}: --reach"), "lose it")?;
     }

@@ -281,6 +281,39 @@ fn only_a_complete_list_or_a_purge_ends_the_stack_of_a_branch() {
 }
 
 #[test]
+fn the_end_of_a_child_gives_a_failed_branch_another_attempt() {
+    let mut sim = with_parent();
+    lists(&mut sim, "try/a try/big");
+    let failed = FollowReport::Failed {
+        version: "1".into(),
+        cause: "no room".into(),
+        is_passing: false,
+    };
+    let txn = follow::report(&sim.state, &record(&sim, "pre-big"), &failed).txn;
+    sim.commit(txn);
+    for (branches, is_tried) in [("try/a try/big", false), ("try/big", true)] {
+        lists(&mut sim, branches);
+        passes(&mut sim, 1);
+        assert_eq!(record(&sim, "pre-big").wants("1"), is_tried, "{branches}");
+    }
+}
+
+#[test]
+fn only_an_administrator_changes_a_parent_that_builds() {
+    let sim = with_parent();
+    for row @ (grant, build, is_stored) in [
+        ("admin", true, true),
+        ("deploy:pre", true, false),
+        ("deploy:pre", false, true),
+    ] {
+        let (rights, mut wanted) = (Rights(vec![grant.parse().unwrap()]), record(&sim, "pre"));
+        wanted.repository.as_mut().unwrap().build = build;
+        let stored = follow::follow_stack(Sight::new(&sim.state, &rights), wanted);
+        assert_eq!(stored.is_ok(), is_stored, "{row:?}");
+    }
+}
+
+#[test]
 fn a_removed_child_keeps_its_data_until_a_purge_and_then_starts_afresh() {
     let mut sim = with_parent();
     lists(&mut sim, "try/a");

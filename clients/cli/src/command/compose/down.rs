@@ -14,7 +14,7 @@ use super::deployed::{Deployed, Member, known_rights};
 use super::lifecycle::{names, stop_members, warn};
 use crate::client::{Client, Fail};
 use crate::command::help_headings;
-use crate::command::stack::expiry::birth_of;
+use crate::command::stack::expiry::{self, birth_of};
 use crate::command::stack::outcome::print_change;
 use crate::command::stack::removal::{self, PurgeArgs};
 use crate::command::stack::terminal::Terminal;
@@ -75,6 +75,17 @@ async fn remove_stack(client: &Client, name: &str, request: RemoveStacksRequest)
         }
         sent => sent,
     }
+}
+
+/// Ends a stack that expires. The leader deletes what is left of it, also on a node that returns later.
+async fn end_early(client: &Client, name: &str) -> Result<(), Fail> {
+    let request = RemoveStacksRequest {
+        namespaces: vec![name.to_owned()],
+        purge: true,
+        ..RemoveStacksRequest::default()
+    };
+    remove_stack(client, name, request).await?;
+    expiry::wait_for_name(client, name).await
 }
 
 /// Removes the services with these `keys`, or all of the active profiles.
@@ -175,6 +186,7 @@ pub(crate) async fn run(
     }
     let is_part = !keys.is_empty() || (has_profile && !staying.is_empty());
     let only_stops = !project.may_deploy && is_part && !args.volumes && !args.purge.purge;
+    let leaves_nothing = args.volumes && is_last && keys.is_empty();
     if args.dry_run {
         let verb = if only_stops { "stop" } else { "remove" };
         for service in names(&removed) {
@@ -185,6 +197,11 @@ pub(crate) async fn run(
         }
         for volume in stack::preview_volumes(client, name, volumes.as_ref(), &Terminal::default()).await? {
             render::line(format!("Would remove volume {volume}"));
+        }
+        if leaves_nothing && Box::pin(expiry::will_expire(client, name)).await {
+            render::line(format!(
+                "Would end stack {name}, with all volumes that it has made"
+            ));
         }
     } else if only_stops {
         keep_without_files(client, &stop(client, &removed, args.timeout).await?).await?;
@@ -209,7 +226,12 @@ pub(crate) async fn run(
         } else if !removed.is_empty() {
             remove_part(client, &removed).await?;
         }
-        finish(client, name, &removed, volumes).await?;
+        let finished = finish(client, name, &removed, volumes).await;
+        // The end comes last, because it takes the role in a child with it.
+        if leaves_nothing && Box::pin(expiry::will_expire(client, name)).await {
+            Box::pin(end_early(client, name)).await?;
+        }
+        finished?;
     }
     if keys.is_empty() && !is_last {
         let what = if other_objects.is_empty() {

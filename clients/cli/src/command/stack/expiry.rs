@@ -1,12 +1,18 @@
 //! The options that let a stack end by itself, and the list of such stacks.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use model::object::{Transient, TransientLife};
 use model::units::parse_duration;
 use proto::control::{ClaimStackRequest, ListFollowsRequest};
 
 use crate::client::{Client, Fail};
+use crate::render;
+
+/// Longest wait for the name of an ended stack. The leader looks each second.
+const NAME_LIMIT: Duration = Duration::from_secs(10);
+/// Time between two looks during that wait.
+const NAME_STEP: Duration = Duration::from_millis(200);
 
 // Options for a stack that expires.
 #[derive(clap::Args, Default)]
@@ -52,6 +58,29 @@ pub(crate) async fn birth_of(client: &Client, stack: &str) -> u64 {
     all.iter()
         .find(|own| own.name == stack)
         .map_or(0, |own| own.birth)
+}
+
+/// Whether a stack has a deadline, and has not ended. False without an answer, as from an older manager.
+pub(crate) async fn will_expire(client: &Client, stack: &str) -> bool {
+    let all = transients(client).await.unwrap_or_default();
+    all.iter()
+        .any(|own| own.name == stack && own.expiry().is_some() && own.ending.is_none())
+}
+
+/// Waits until the next deploy can claim the name of an ended stack, or warns.
+pub(crate) async fn wait_for_name(client: &Client, stack: &str) -> Result<(), Fail> {
+    let deadline = Instant::now() + NAME_LIMIT;
+    while Instant::now() < deadline {
+        let all = transients(client).await?;
+        if !all.iter().any(|own| own.name == stack && own.ending.is_some()) {
+            return Ok(());
+        }
+        tokio::time::sleep(NAME_STEP).await;
+    }
+    render::warn(&format!(
+        "the removal of stack {stack} goes on by itself: its name is free when `rswarm stack ls` no longer lists it"
+    ));
+    Ok(())
 }
 
 /// The stacks that end by themselves.

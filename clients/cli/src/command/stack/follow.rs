@@ -488,6 +488,14 @@ fn state_of(record: &Follow, failed_services: &[String]) -> (&'static str, Strin
     }
 }
 
+/// The first line of a cause, and the way to the others.
+fn short_cause(record: &Follow, cause: &str) -> String {
+    match cause.split_once('\n') {
+        Some((first, _)) => format!("{first} (more: `{}`)", record.command("inspect")),
+        None => cause.to_owned(),
+    }
+}
+
 fn row((record, failed_services, end): &Listed, is_whole: bool) -> Value {
     let (state, cause) = state_of(record, failed_services);
     let options = record.repository.as_ref().map(|r| {
@@ -520,7 +528,7 @@ fn row((record, failed_services, end): &Listed, is_whole: bool) -> Value {
         "Version": version,
         "Deployed": deployed,
         "State": state,
-        "Cause": if is_whole { cause.as_str() } else { cause.lines().next().unwrap_or_default() },
+        "Cause": if is_whole { cause } else { short_cause(record, &cause) },
         "FailedAttempts": record.failure.as_ref().map_or(0, |failure| failure.count),
         "Options": options,
     })

@@ -79,12 +79,18 @@ fn forget(state: &State, scratch: &mut Scratch, own: &Transient) {
     for receiver in state.receivers().filter(|r| r.stack.as_ref() == Some(&own.name)) {
         scratch.delete(Key::Access(receiver_id(&receiver.name)));
     }
-    // The branch has returned meanwhile, and the next poll may be days away.
-    if let Some((old, branch)) = state.follow(false, parent).zip(own.branch())
-        && old.skipped.contains_key(branch)
-    {
-        let mut follow = old.clone();
-        follow.asked += 1;
-        scratch.put(state.access_with(follow_id(false, parent), AccessEntry::Follow(Box::new(follow))));
+    // A branch may have lacked this name or this part of the quota, and the next poll may be days away.
+    for old in state.follows().filter(|old| old.name != own.name) {
+        let has_returned = old.name == *parent
+            && own
+                .branch()
+                .is_some_and(|branch| old.skipped.contains_key(branch));
+        let has_failed = old.parent == own.parent && old.failure.is_some() && old.paused.is_empty();
+        if has_returned || has_failed {
+            let mut follow = old.clone();
+            follow.asked += 1;
+            scratch
+                .put(state.access_with(follow_id(false, &old.name), AccessEntry::Follow(Box::new(follow))));
+        }
     }
 }
