@@ -35,7 +35,8 @@ impl UnsentCopies {
         {
             copy.is_signalled |= old.is_signalled && old.files == copy.files;
             *old = copy;
-        } else if !is_stored {
+        } else if !is_stored || copy.is_signalled {
+            // A signal also loads the files that an exec has stored.
             queue.push_back(copy);
         }
         drop(queue);

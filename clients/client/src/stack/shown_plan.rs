@@ -131,7 +131,7 @@ impl ShownPlan {
                 |tasks: &mut &PlannedTasks| object.kind == Kind::Service && tasks.service == object.name;
             lines.extend(others.extract_if(.., is_own).flat_map(task_lines));
         }
-        for tasks in others {
+        for tasks in others.into_iter().filter(|own| !task_lines(own).is_empty()) {
             lines.push(format!("! service {} is affected, too", tasks.service));
             lines.extend(task_lines(tasks));
         }

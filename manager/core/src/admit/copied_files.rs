@@ -18,12 +18,15 @@ use model::{ConfigId, Level, SecretId, Timestamp};
 use super::switch::{Switch, SwitchedServices, decide};
 use super::{Admitted, Refusal, owner, secrets_and_configs, validate};
 use crate::orchestrate::copied_mounts::{
-    REPLACED_LABEL, config_path, container_of, content_at, copy_renewal, differ_only_in_copies, mount_of,
-    named_revisions, secret_path,
+    REPLACED_LABEL, config_path, container_of, content_at, copy_renewal, differ_only_in_copies, is_replaced,
+    mount_of, named_revisions, secret_path,
 };
 use crate::orchestrate::{only_restarts, revision};
 use crate::state::{Kind, Scratch, State, references};
 use crate::txn::Action;
+
+/// Clients give this label to the job of `up --exit-code-from`.
+const STAND_IN_LABEL: &str = "compose.stand-in";
 
 /// The secret or config with the content of a file.
 #[derive(Clone, Copy)]
@@ -241,7 +244,36 @@ pub fn outdated_copies(state: &State, service: &Service, project: &StackSpec) ->
     ))
 }
 
-/// For a deploy that starts nothing: an edited file is no reason to stop a service, so it keeps its copies until its next start.
+/// `compose run` is no `up`, so replaced versions stand for its files. Returns the services that have these files through a renewal.
+pub(super) fn keep_for_run(state: &State, stack: &mut StackSpec) -> BTreeSet<String> {
+    let is_run =
+        |spec: &ServiceSpec| spec.one_off_of().is_some() && !spec.labels.contains_key(STAND_IN_LABEL);
+    if stack.starts.is_none() || !stack.services.iter().any(is_run) {
+        return BTreeSet::new();
+    }
+    let replaced = |kind: Kind, name: &str| {
+        state.object(state.named(kind, name).filter(|key| is_replaced(state, *key))?)
+    };
+    for file in &mut stack.secrets {
+        if let Some(Object::Secret(own)) = replaced(Kind::Secret, &file.name) {
+            file.clone_from(&own.spec);
+        }
+    }
+    for file in &mut stack.configs {
+        if let Some(Object::Config(own)) = replaced(Kind::Config, &file.name) {
+            file.clone_from(&own.spec);
+        }
+    }
+    let stack = &*stack;
+    let services = state.stack_objects(&stack.namespace).filter_map(Service::of);
+    services
+        .filter(|own| own.unloaded_copies().is_some())
+        .filter(|own| !compare(state, own, stack).values().any(CopiedMount::is_outdated))
+        .map(|own| own.spec.name.clone())
+        .collect()
+}
+
+/// Leaves a running service its copies until its next start, if nothing else of its containers changes.
 pub(super) fn keep_in_running(state: &State, spec: &mut ServiceSpec, now: Timestamp) {
     let old = state
         .named(Kind::Service, &spec.name)
@@ -513,7 +545,11 @@ pub fn switch_with_copies(
             warnings.extend(outdated_copies(scratch, new, project));
         }
     }
-    Ok(switched.admitted())
+    let mut admitted = switched.admitted();
+    admitted
+        .warnings
+        .extend(super::returning_files::warnings(state, &admitted.txn));
+    Ok(admitted)
 }
 
 /// Stores the changed files, and gives them to the next tasks of a service. `old` is the service before the switch.
@@ -822,9 +858,64 @@ mod tests {
                 sim.run(30);
                 assert_eq!(stored(&sim), wanted);
             }
+            let run = deploy_stack(&sim.state, with_run("a=1 b=3"), false, sim.now, &mut sim.ids);
+            assert!(
+                !run.unwrap()
+                    .txn
+                    .actions
+                    .iter()
+                    .any(|own| matches!(own, Action::Put(Object::Config(file)) if file.spec.data == b"1"))
+            );
             deploy(&mut sim, sent("a=9 b=3"));
             assert_eq!(renewal(&sim).unwrap().origin.paths.len(), 1);
         }
+    }
+
+    /// The deploy of `compose run` for a service that needs `web`.
+    fn with_run(files: &str) -> StackSpec {
+        let mut stack = on_node("/st", "v1", files, Some(0));
+        let mut job = stack.services[0].clone();
+        job.name = "bot-run".into();
+        job.mode = model::spec::ServiceMode::ReplicatedJob {
+            completions: 1,
+            max_concurrent: 1,
+        };
+        job.task.restart.condition = model::spec::RestartCondition::None;
+        job.labels.insert(model::spec::ONE_OFF_LABEL.into(), "bot".into());
+        stack.services.push(job);
+        stack.starts.get_or_insert_default().kept.push("bot".into());
+        stack
+    }
+
+    fn edited_by_exec() -> Sim {
+        let mut sim = Sim::new(2);
+        sim.write_at(Level::NAMED_COPIES);
+        deploy(&mut sim, on_node("/st", "v1", "a=1 b=2", Some(0)));
+        assert!(store(&mut sim, model::NodeId(1), "a=1 b=3", false));
+        sim
+    }
+
+    #[test]
+    fn a_run_replaces_no_dependency_for_a_file_that_it_has() {
+        for (files, stays) in [("a=1 b=3", true), ("a=1 b=4", false)] {
+            let mut sim = edited_by_exec();
+            let first = sim.web().spec_version;
+            deploy(&mut sim, with_run(files));
+            assert_eq!(sim.web().spec_version == first, stays, "{files}");
+        }
+    }
+
+    #[test]
+    fn signals_after_an_exec_make_one_revision() {
+        let mut sim = edited_by_exec();
+        for _ in 0..2 {
+            assert!(store(&mut sim, model::NodeId(1), "a=1 b=3", true));
+            assert_eq!(sim.state.stack("st").unwrap().history.len(), 2);
+        }
+        let back = crate::admit::rollback_stack(&sim.state, "st", None, sim.now, &mut sim.ids);
+        sim.admit(back);
+        sim.run(30);
+        assert_eq!(stored(&sim), b"12");
     }
 
     fn stored(sim: &Sim) -> Vec<u8> {

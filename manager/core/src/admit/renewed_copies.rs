@@ -117,7 +117,7 @@ pub fn store_copy(
         } else {
             marked == Some(place)
         };
-        is_changed |= !has_data || known.is_some_and(|own| own.3 != target);
+        is_changed |= !has_data || (was_unloaded && is_loaded) || known.is_some_and(|own| own.3 != target);
         let content = (name.clone(), labels, file.data.clone());
         let key = match known.filter(|_| has_data && !changes_mark) {
             Some(own) => own.1,

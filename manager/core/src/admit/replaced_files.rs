@@ -88,7 +88,7 @@ pub fn replace_file(
     }
     let changes = update_users(state, &mut scratch, request, (&old, new), now, &mut warnings)?;
     // Only now, because hooks restart with their dependencies in a change that has a cause.
-    scratch.occasion.cause = Some(format!("{} replace", kind.as_str()));
+    scratch.occasion.cause = Some(super::returning_files::replacement_cause(kind));
     if request.data.is_none() {
         scratch = Scratch::new(state);
     }
@@ -248,6 +248,8 @@ fn update_users(
         }
         let mut spec = with_files_by_name(&user.spec, |key| outdated.contains(&key));
         (request.confine)(&mut spec)?;
+        // As at a restart: a new user namespace could fail, and leave the service with a leaked value.
+        spec.task.own_users = user.spec.task.own_users;
         service::change(scratch, user.id, spec, now, warnings)?;
         updated.push(user.id);
     }
@@ -338,7 +340,10 @@ mod tests {
             version,
             data: data.map(str::as_bytes),
             rights: &Rights(vec!["deploy:st".parse().unwrap()]),
-            confine: &|_| Ok(()),
+            confine: &|spec| {
+                spec.task.own_users = true;
+                Ok(())
+            },
         };
         replace_file(&sim.state, &request, sim.now, &mut sim.ids)
     }
@@ -369,6 +374,7 @@ mod tests {
             assert_eq!(sim.admit(made).changes, plan.changes);
             sim.run(30);
             assert_eq!(values(&sim), ["new", "old", "old"]);
+            assert!(sim.state.services().all(|own| !own.spec.task.own_users));
             let again = replace(&mut sim, "st_key", None, Some("new")).unwrap();
             assert!(again.txn.is_empty());
             assert_eq!(
@@ -376,7 +382,42 @@ mod tests {
                 ["web"]
             );
             let made = rollback_service(&sim.state, "web", None, None, sim.now);
-            sim.admit(made);
+            assert!(
+                sim.admit(made)
+                    .warnings
+                    .concat()
+                    .contains("st_key that was replaced")
+            );
+            sim.run(30);
+        }
+    }
+
+    #[test]
+    fn a_deploy_or_rollback_warns_only_of_the_replaced_content() {
+        let mut sim = cluster();
+        let made = replace(&mut sim, "st_key", None, Some("new"));
+        sim.admit(made);
+        sim.run(30);
+        let back = crate::admit::rollback_stack(&sim.state, "st", None, sim.now, &mut sim.ids);
+        assert!(
+            back.unwrap()
+                .warnings
+                .concat()
+                .contains("st_key that was replaced")
+        );
+        for data in ["new", "other", "old"] {
+            let stack = StackSpec {
+                namespace: "st".into(),
+                services: vec![user("web")],
+                secrets: vec![SecretSpec {
+                    data: data.into(),
+                    ..secret("st_key")
+                }],
+                ..StackSpec::default()
+            };
+            let made = deploy_stack(&sim.state, stack, false, sim.now, &mut sim.ids);
+            let said = sim.admit(made).warnings.concat();
+            assert_eq!(said.contains("st_key that was replaced"), data == "old", "{said}");
             sim.run(30);
         }
     }

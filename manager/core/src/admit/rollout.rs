@@ -118,10 +118,9 @@ fn go_back(
     dependencies::check_circular(&scratch, service.id)?;
     super::placement::check(state, &scratch, &[service.id])?;
     dependencies::restart_dependents(state, &mut scratch, [service.id], &[], now, &mut warnings)?;
-    Ok(Admitted {
-        warnings,
-        ..Admitted::new(scratch, vec![Key::Service(service.id)])
-    })
+    let admitted = Admitted::new(scratch, vec![Key::Service(service.id)]);
+    warnings.extend(super::returning_files::warnings(state, &admitted.txn));
+    Ok(Admitted { warnings, ..admitted })
 }
 
 /// Pauses, resumes, promotes or aborts the rollout of a service.

@@ -240,18 +240,13 @@ pub fn check_migrations_go_on(state: &State, name: &str, deploy: &Admitted) -> R
         .iter()
         .filter(|action| matches!(action, Action::Put(_)));
     let mut cut = changes.filter_map(|action| interrupted_by(state, action));
-    // A run that fails and restarts may never end, and the deploy may be its repair.
-    let has_crashed = |job: &Service| {
-        let mut tasks = state.tasks_of_service(job.id);
-        tasks.any(|t| t.spec_version == job.spec_version && t.status.state == TaskState::Failed)
-    };
-    let Some(job) = cut.find(|job| is_awaited(state, &job.spec.name) && !has_crashed(job)) else {
+    let Some(job) = cut.find(|job| is_awaited(state, &job.spec.name)) else {
         return Ok(());
     };
     let job = job.spec.name.as_str();
     let key = job.strip_prefix(&format!("{name}_")).unwrap_or(job);
     Err(Refusal::not_now(format!(
-        "stack {name} was not changed: service {job} has not finished its run, and this deploy would interrupt it. Deploy again after its end. If it hangs, first run `rswarm compose -p {name} stop {key}`, and check its data for half-done work"
+        "stack {name} was not changed: service {job} has not finished its run, and this deploy would interrupt it. Deploy again after its end. If it hangs or keeps crashing, first run `rswarm compose -p {name} stop {key}`, and check its data for half-done work"
     )))
 }
 
@@ -333,6 +328,8 @@ impl<'a> StackUpdate<'a> {
             RevisionKind::Deploy | RevisionKind::Rollback
         );
         let txn = self.scratch.into_txn();
+        self.warnings
+            .extend(super::returning_files::warnings(self.state, &txn));
         for action in &txn.actions {
             // A deploy waits for a hook.
             if let Some(job) =
@@ -396,6 +393,7 @@ impl<'a> StackUpdate<'a> {
                 .extend(project_networks::share(self.state, &mut stack)?);
         }
         claim_names(self.state, &mut stack)?;
+        let supplied = super::copied_files::keep_for_run(self.state, &mut stack);
         let external: BTreeSet<Key> = (external_names(&stack))
             .filter_map(|(kind, name)| self.state.named(kind, name))
             .collect();
@@ -431,7 +429,8 @@ impl<'a> StackUpdate<'a> {
         let networks = services.iter().flat_map(|spec| &spec.task.networks);
         self.scratch.fixed_addresses = networks.flat_map(check::fixed_addresses).collect();
         for mut spec in services {
-            if starts.stops_changed && !self.again.contains_key(&spec.name) {
+            if (starts.stops_changed || supplied.contains(&spec.name)) && !self.again.contains_key(&spec.name)
+            {
                 super::copied_files::keep_in_running(&self.scratch, &mut spec, now);
             }
             let ports = spec.endpoint.ports.clone();

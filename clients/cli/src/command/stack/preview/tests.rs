@@ -65,6 +65,10 @@ fn a_plan_names_each_object_with_its_fields_and_tasks() {
                 unplaced: [("no suitable node".into(), 2)].into(),
                 ..PlannedTasks::default()
             },
+            PlannedTasks {
+                service: "shop_unchanged".into(),
+                ..PlannedTasks::default()
+            },
         ],
         kept: vec!["shop_cache".into()],
         ..StackPlan::default()
