@@ -175,8 +175,16 @@ pub(crate) async fn locate_in_projects(
         Err(_) if !client.info().await?.manager => return Err(missing),
         tasks => tasks?,
     };
+    // A branch has the aliases of production.
+    let births = Box::pin(births(client)).await?;
+    let is_apart = |stack: &String| births.contains_key(stack) && !reference.starts_with(stack.as_str());
     tasks.retain(|task| {
         has_process(task)
+            && !task
+                .spec
+                .containers()
+                .filter_map(|own| own.labels.get(STACK_LABEL))
+                .any(is_apart)
             && (has_compose_name(task, reference)
                 || has_pod_name(task, reference)
                 || joined_called(task, reference).is_some())
@@ -196,6 +204,16 @@ pub(crate) async fn locate_in_projects(
             second.name()
         ))),
     }
+}
+
+/// The birth of each stack that ends by itself. A worker, a host without a cluster and an older manager know none.
+pub(crate) async fn births(client: &Client) -> Result<std::collections::BTreeMap<String, u64>, Fail> {
+    let request = proto::control::ListFollowsRequest::default();
+    let all = match client.follows().list_follows(request).await {
+        Err(status) if matches!(status.code(), Code::FailedPrecondition | Code::Unimplemented) => Vec::new(),
+        reply => reply?.into_inner().transients,
+    };
+    Ok(all.into_iter().map(|own| (own.name, own.birth)).collect())
 }
 
 /// Finds the first running task of a service. Any other name is that of a container, as for [`locate_in_projects`].

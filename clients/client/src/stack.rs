@@ -39,7 +39,9 @@ pub use look::node_volumes::{cluster_volumes, list_volumes};
 pub use look::takeover::port_warnings;
 pub use manifest_removal::{ManifestRemoval, manifest_removal};
 pub use prepare::prepare;
-pub use send::image_commands::{NewerImages, PullOptions, build, chosen_services, pull};
+pub use send::image_commands::{
+    NewerImages, PullOptions, build, build_with_birth, chosen_services, chosen_with_birth, pull,
+};
 pub use send::with_images::judge;
 
 // Before and after a deploy.

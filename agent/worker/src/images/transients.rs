@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use causes::chain;
 use image::{ImageStore, ImageSummary, PruneRequest, StoreError};
-use model::object::TRANSIENT_LABEL;
+use model::object::{TRANSIENT_LABEL, built_image_name};
 use model::spec::ImageRef;
 
 use super::Images;
@@ -19,7 +19,12 @@ fn birth_of(image: &ImageSummary) -> Option<u64> {
     let birth: u64 = image.labels.get(TRANSIENT_LABEL)?.parse().ok()?;
     let is_of_build = |text: &String| {
         let name = ImageRef::parse(text);
-        name.name.ends_with(&format!("-{birth}")) && name.tag.is_none_or(|tag| tag == "latest")
+        let parts = name
+            .name
+            .rsplit_once('-')
+            .and_then(|(start, _)| start.split_once('-'));
+        parts.is_some_and(|(stack, service)| name.name == built_image_name(stack, service, birth))
+            && name.tag.is_none_or(|tag| tag == "latest")
     };
     (birth != 0 && image.digests.is_empty() && image.references.iter().all(is_of_build)).then_some(birth)
 }
@@ -80,7 +85,8 @@ impl Images {
             return Ok(());
         }
         // The question comes after the list, so a stack that begins in between is not taken for an ended one.
-        let needed = self.needed_by_services().await.unwrap_or_default();
+        let needed = self.needed_by_services().await;
+        let needed = needed.map_err(|status| status.message().to_owned())?;
         births.retain(|birth| needed.knows_births && !needed.living_births.contains(birth));
         if births.is_empty() {
             return Ok(());
@@ -96,8 +102,6 @@ impl Images {
 
 #[cfg(test)]
 mod tests {
-    use model::object::built_image_name;
-
     use super::*;
 
     #[test]

@@ -13,7 +13,7 @@ use super::neighbours::Neighbourhood;
 use super::own_users;
 use super::policy::{allows, is_confined};
 use super::sharing::had;
-use super::transients::rights_inside;
+use super::transients::{drop_shared_names, rights_inside};
 use super::verdict::PolicyVerdict;
 use super::violations::{avoids_managers, chooses_managers};
 use crate::admit::Refusal;
@@ -42,6 +42,7 @@ pub fn confine(
         .or(stored.and_then(|s| stack_of_service(s)))
         .or(label.as_deref());
     spec.is_confined = stored.is_some_and(|stored| stored.spec.is_confined);
+    drop_shared_names(state, stack, spec);
     // Each branch has the settings of production, and nobody would remove its backups.
     if state.parent_of(stack).is_some() {
         spec.task.mounts_mut().for_each(Mount::remove_protection);
@@ -99,6 +100,7 @@ pub fn confine_stack(state: &State, rights: &Rights, stack: &mut StackSpec) -> R
     let has_policy = is_confined(state, rights, name);
     for spec in &mut stack.services {
         spec.is_confined = false;
+        drop_shared_names(state, name, spec);
         // `--no-recreate` sends the stored spec of a service that it only scales.
         let is_kept = stack
             .starts

@@ -82,9 +82,13 @@ pub fn base_questions(
 fn is_own_build(state: &State, stack: Option<&str>, image: &str) -> bool {
     let name = repository(image);
     stack.and_then(|stack| state.transient(stack)).is_some_and(|own| {
+        let parts = name
+            .strip_prefix(&format!("{}-", own.name))
+            .and_then(|rest| rest.rsplit_once('-'));
         !name.contains('/')
-            && name.starts_with(&format!("{}-", own.name))
-            && name.ends_with(&format!("-{}", own.birth))
+            && parts.is_some_and(|(service, _)| {
+                name == model::object::built_image_name(&own.name, service, own.birth)
+            })
     })
 }
 

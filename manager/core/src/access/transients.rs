@@ -19,7 +19,7 @@ use crate::state::volumes::maker::{exists, has_prefix};
 use crate::state::{Kind, State, stack_of_service};
 use crate::txn::Action;
 
-pub(super) use rules::check;
+pub(super) use rules::{check, drop_shared_names};
 pub use rules::{creation_warning, deploy_warnings, rights_inside};
 pub use sweep::sweep;
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 use model::Level;
 use model::access::{Rights, Role};
 use model::audit::Actor;
+use model::compose_names::CONTAINER_NAME_LABEL;
 use model::object::{Follow, FollowReport, FollowedRepository, Key, NodeState};
 use model::policy::PolicySetting as S;
 use model::spec::{Mount, MountKind, Route, STACK_LABEL, SecretSpec, ServiceMode, StackSpec};
@@ -214,6 +215,45 @@ fn the_child_of_an_administrator_stays_inside_its_name() {
 }
 
 #[test]
+fn a_transient_stack_takes_no_fixed_name_of_its_files() {
+    for parent in [None, Some("pre")] {
+        let mut sim = cluster();
+        assert_eq!(claims(&mut sim, "admin", "pre-a", parent), "");
+        for name in ["blog_data", "pre-a-files"] {
+            let mut own = files("pre-a");
+            own.services[0].task.container.mounts = vec![declared("pre-a", name)];
+            says(sim.deploy_as("admin", &own), "begin it with pre-a_");
+        }
+        for (name, given, stays) in [
+            ("pre-a", "db", false),
+            ("pre-a", "pre-a-db", true),
+            ("live", "db", true),
+        ] {
+            let mut own = stack(name);
+            own.services[0].labels = pairs(&[(CONTAINER_NAME_LABEL, given)]);
+            super::confine_stack(&sim.state, &Rights::everywhere(Role::Admin), &mut own).unwrap();
+            assert_eq!(
+                own.services[0].labels.contains_key(CONTAINER_NAME_LABEL),
+                stays,
+                "{name} {given}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_child_is_not_advised_to_ask_for_the_objects_of_others() {
+    let mut sim = with_parent();
+    lists(&mut sim, "try/a");
+    for setting in [S::Secret, S::Config, S::Network, S::Service, S::Login] {
+        let mut verdict = super::verdict::PolicyVerdict::default();
+        verdict.add("service pre-a_web", [(setting, "blog_x".to_owned())]);
+        let refusal = verdict.close_write(&sim.state, Some("pre-a")).unwrap_err();
+        says(refusal.to_string(), "every child of pre");
+    }
+}
+
+#[test]
 fn children_share_the_login_and_the_limit_of_their_parent() {
     let mut sim = with_parent();
     let login = SecretSpec {
@@ -346,7 +386,7 @@ fn an_expired_stack_leaves_what_it_has_not_made_and_what_others_use() {
     own.services[0].mode = ServiceMode::Replicated { replicas: 1 };
     for (mount, target) in [
         (volume("pr_external"), "/a"),
-        (declared("pr", "fixed"), "/b"),
+        (volume("fixed"), "/b"),
         (declared("pr", "pr_lent"), "/c"),
     ] {
         own.services[0].task.container.mounts.push(Mount {

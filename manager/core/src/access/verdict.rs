@@ -57,8 +57,10 @@ impl PolicyVerdict {
     pub(super) fn close_write(&self, state: &State, stack: Option<&str>) -> Result<(), Refusal> {
         if let Some((child, parent)) = stack.zip(state.parent_of(stack)) {
             for ((setting, value), object) in &self.0 {
-                let instead = if matches!(setting, S::Volume | S::Name) {
+                let instead = if matches!(setting, S::Volume | S::Secret | S::Config | S::Network | S::Name) {
                     "remove `name:` and `external:`, so that it gets its own"
+                } else if matches!(setting, S::Service | S::Login) {
+                    "name one of its own"
                 } else if *setting == S::Alias {
                     "use a network of its own"
                 } else {

@@ -13,14 +13,27 @@ use crate::command::build::Progress;
 use crate::command::registry::{self, TransferOutput};
 use crate::command::stack::terminal::Terminal;
 use crate::contexts::Contexts;
+use crate::locate::births;
 use crate::render;
 
-pub(super) fn convert(
+/// The chosen services with the images that a deploy gives them, and the birth of their stack.
+async fn convert(
+    client: &Client,
     mut options: ProjectOptions,
     keys: &[String],
     with_dependencies: bool,
-) -> Result<Converted, Fail> {
+) -> Result<(Converted, u64), Fail> {
+    let births = Box::pin(births(client)).await;
     (options.selection.keys, options.selection.no_deps) = (keys.to_vec(), !with_dependencies);
+    let (machine, out) = (Machine::of_process()?, Terminal::default());
+    let mut project = FoundProject::find(&machine, &options, &out)?.load()?;
+    let birth = births?.get(&project.name).copied().unwrap_or(0);
+    Ok((stack::chosen_with_birth(&mut project, birth, &out)?, birth))
+}
+
+/// The services that a command names, as the files have them.
+pub(super) fn named_services(mut options: ProjectOptions) -> Result<Converted, Fail> {
+    options.selection.no_deps = true;
     let (machine, out) = (Machine::of_process()?, Terminal::default());
     let mut project = FoundProject::find(&machine, &options, &out)?.load()?;
     Ok(stack::chosen_services(&mut project, &out)?)
@@ -53,7 +66,7 @@ pub(super) async fn pull(
     options: ProjectOptions,
     args: ComposePullArgs,
 ) -> Result<u8, Fail> {
-    let project = convert(options, &args.services, args.include_deps)?;
+    let (project, _) = convert(client, options, &args.services, args.include_deps).await?;
     let how = PullOptions {
         only_missing: args.policy == "missing",
         skips_buildable: args.ignore_buildable,
@@ -155,7 +168,7 @@ pub(super) async fn build(
     } else {
         args.progress.unwrap_or_default()
     };
-    let project = convert(options, &args.services, args.with_dependencies)?;
+    let (project, birth) = convert(client, options, &args.services, args.with_dependencies).await?;
     let values = Caller::this().env(&[], &args.build_arg)?;
     let edit = |build: &mut deploy::Build| {
         let pairs = values.iter().filter_map(|entry| entry.split_once('='));
@@ -166,7 +179,7 @@ pub(super) async fn build(
         build.no_cache |= args.no_cache;
         build.pull |= args.pull;
     };
-    let names = stack::build(client, &Terminal { progress }, project, edit).await?;
+    let names = stack::build_with_birth(client, &Terminal { progress }, project, birth, edit).await?;
     if names.is_empty() {
         render::warn("no service has an image to build");
     }
@@ -212,7 +225,7 @@ pub(super) async fn push(
     options: ProjectOptions,
     args: ComposePushArgs,
 ) -> Result<u8, Fail> {
-    let project = convert(options, &args.services, args.include_deps)?;
+    let (project, _) = convert(client, options, &args.services, args.include_deps).await?;
     let containers = project
         .stack
         .services

@@ -368,7 +368,7 @@ pub(super) async fn up_until_end(
     options.selection.keys.push(key.clone());
     let no_deps = options.selection.no_deps;
     // A dependency that the command does not name goes on, because the rest of the project may use it.
-    let chosen = files::convert(options.clone(), &options.selection.keys, false)?.stack;
+    let chosen = files::named_services(options.clone())?.stack;
     let own = deploy::service_name(&chosen.namespace, &key);
     let others = Vec::from_iter(
         chosen

@@ -2,11 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use deploy::{Build, BuildContext, Problem, ServiceBuild};
+use deploy::{Build, BuildContext, BuildWhen, Problem, PullPolicy, ServiceBuild, ServiceImage};
 use model::object::built_image_name;
 use model::spec::{ImageRef, ServiceSpec, StackSpec};
 use proto::host::{BuildHostName, BuildOptions, Image};
 
+use super::per_container;
 use crate::build_requests;
 
 /// The label of an image that was built with arguments of the command line. Its value is the fingerprint of the build without them.
@@ -168,46 +169,81 @@ pub(crate) fn plan<'a>(
     }
 }
 
-/// Gives the builds of a transient stack their own names and cache, because its files also describe production. `birth` 0 changes nothing.
-pub(crate) fn set_apart(jobs: &mut [BuildJob<'_>], stack: &mut StackSpec, birth: u64) {
+/// Gives each build of a transient stack its own image, because the files also describe production. `birth` 0 changes nothing.
+///
+/// It needs all services of the files, since one may run or extend the image of another. Swarm's files have a build beside `image`
+/// only with `builds_all`.
+pub(crate) fn set_apart(stack: &mut StackSpec, images: &mut [ServiceImage], birth: u64, builds_all: bool) {
     if birth == 0 {
         return;
     }
+    let mut services = per_container::services(&stack.services);
+    let mut sources = per_container::images(images);
+    let is_used = |build: &ServiceBuild| builds_all || build.when != BuildWhen::Never;
     let prefix = format!("{}_", stack.namespace);
-    let mut renamed = BTreeMap::<String, String>::new();
-    for job in jobs {
-        let options = &mut job.options;
-        let mut bases = build_requests::needs(options, options.dockerfile_text())
-            .unwrap_or_default()
-            .images;
-        bases.extend(options.images.values().cloned());
-        for base in &bases {
-            let parts = ImageRef::parse(base);
-            if let Some(name) = renamed.get(&parts.key()).filter(|_| parts.digest.is_none()) {
-                build_requests::replace_base(options, base, name);
+    let own_name = |spec: &ServiceSpec| {
+        // A companion is named SERVICE/CONTAINER, and the slash would name a registry.
+        let service = spec.name.strip_prefix(&prefix).unwrap_or(&spec.name);
+        built_image_name(&stack.namespace, &service.replace('/', "."), birth)
+    };
+    let mut renamed = BTreeMap::new();
+    for (spec, source) in services.iter().zip(&sources) {
+        if let Some(build) = source.build.as_ref().filter(|build| is_used(build)) {
+            for tag in options(spec, &build.inputs).tags {
+                renamed.insert(ImageRef::parse(&tag).key(), own_name(spec));
             }
         }
-        // A companion is named SERVICE/CONTAINER, and the slash would name a registry.
-        let service = stack.services[job.services[0]].name.replace('/', ".");
-        let name = built_image_name(
-            &stack.namespace,
-            service.strip_prefix(&prefix).unwrap_or(&service),
-            birth,
-        );
-        for tag in std::mem::replace(&mut options.tags, vec![name.clone()]) {
-            renamed.insert(ImageRef::parse(&tag).key(), name.clone());
+    }
+    for (spec, source) in services.iter_mut().zip(&mut sources) {
+        if let Some(build) = source.build.as_mut().filter(|build| is_used(build)) {
+            rename_bases(spec, &mut build.inputs, renamed.clone());
+            build.inputs.tags.clear();
+            build.when = BuildWhen::Always;
+            spec.task.container.image = own_name(spec);
+        } else if let Some(name) = new_name(&renamed, &spec.task.container.image) {
+            source.pull = Some(PullPolicy::Never);
+            spec.task.container.image.clone_from(name);
         }
-        options.cache_scope = birth;
-        for number in &job.services {
-            stack.services[*number].task.container.image.clone_from(&name);
+    }
+    stack.services = per_container::joined(services);
+    let mut sources = sources.into_iter();
+    for image in images {
+        let Some(first) = sources.next() else { break };
+        let companions = sources.by_ref().take(first.companions.len()).collect();
+        *image = ServiceImage { companions, ..first };
+    }
+}
+
+/// The name that replaces `image`. `renamed` has the keys of the names in the files.
+fn new_name<'a>(renamed: &'a BTreeMap<String, String>, image: &str) -> Option<&'a String> {
+    let parts = ImageRef::parse(image);
+    renamed.get(&parts.key()).filter(|_| parts.digest.is_none())
+}
+
+/// Lets a build read the images of the other builds under their new names.
+fn rename_bases(service: &ServiceSpec, build: &mut Build, mut renamed: BTreeMap<String, String>) {
+    let mut options = options(service, build);
+    for tag in &options.tags {
+        renamed.remove(&ImageRef::parse(tag).key());
+    }
+    // The plan reports mistakes in the Dockerfile.
+    let mut bases = build_requests::needs(&options, options.dockerfile_text())
+        .unwrap_or_default()
+        .images;
+    bases.retain(|base| !build.additional_contexts.contains_key(base));
+    bases.extend(options.images.values().cloned());
+    for base in &bases {
+        if let Some(name) = new_name(&renamed, base) {
+            build_requests::replace_base(&mut options, base, name);
         }
+    }
+    for (name, image) in options.images {
+        build.additional_contexts.insert(name, BuildContext::Image(image));
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use deploy::BuildWhen;
-
     use super::*;
 
     /// Plans services, each given as its image and its Dockerfile.
@@ -216,14 +252,13 @@ mod tests {
     }
 
     fn with_jobs<T>(given: &[(&str, &str)], each: impl Fn(BuildJob<'_>) -> T) -> Result<Vec<T>, usize> {
-        with_birth(given, 0, each)
+        let (stack, images) = project(given);
+        let builds = images.iter().filter_map(|image| image.build.as_ref());
+        let jobs = plan(&stack.services, builds.enumerate()).map_err(|problems| problems.len())?;
+        Ok(jobs.into_iter().map(each).collect())
     }
 
-    fn with_birth<T>(
-        given: &[(&str, &str)],
-        birth: u64,
-        each: impl Fn(BuildJob<'_>) -> T,
-    ) -> Result<Vec<T>, usize> {
+    fn project(given: &[(&str, &str)]) -> (StackSpec, Vec<ServiceImage>) {
         let service = |(image, _): &(&str, &str)| {
             let mut spec = ServiceSpec {
                 name: format!("pre-a_{image}"),
@@ -237,7 +272,7 @@ mod tests {
                 dockerfile_text: Some((*text).into()),
                 ..Build::default()
             },
-            when: BuildWhen::Always,
+            when: BuildWhen::Missing,
             is_by_policy: false,
             place: Problem {
                 file: "compose.yaml".into(),
@@ -248,36 +283,44 @@ mod tests {
             },
             problems: Vec::new(),
         };
-        let services: Vec<_> = given.iter().map(service).collect();
-        let builds: Vec<_> = given.iter().map(build).collect();
-        let mut jobs = plan(&services, builds.iter().enumerate()).map_err(|problems| problems.len())?;
-        let mut stack = StackSpec {
+        let images = given.iter().map(|row| ServiceImage {
+            service: service(row).name,
+            pull: None,
+            build: (!row.1.is_empty()).then(|| build(row)),
+            companions: Vec::new(),
+        });
+        let stack = StackSpec {
             namespace: "pre-a".into(),
-            services,
+            services: given.iter().map(service).collect(),
             ..StackSpec::default()
         };
-        set_apart(&mut jobs, &mut stack, birth);
-        for job in &jobs {
-            assert_eq!(
-                stack.services[job.services[0]].task.container.image,
-                job.options.tags[0]
-            );
-        }
-        Ok(jobs.into_iter().map(each).collect())
+        (stack, images.collect())
     }
 
     #[test]
     fn a_transient_stack_moves_no_tag_and_builds_on_its_own_images() {
-        let given = [("team/app", "FROM base:latest"), ("base", "FROM base")];
-        let got = with_birth(&given, 7, |BuildJob { options, .. }| {
-            let needs = build_requests::needs(&options, options.dockerfile_text()).unwrap();
-            format!("{:?} {:?} {}", options.tags, needs.images, options.cache_scope)
+        let (mut stack, mut images) = project(&[
+            ("team/app", "FROM base:latest"),
+            ("base", "FROM base"),
+            ("base:latest", ""),
+            ("db", ""),
+        ]);
+        set_apart(&mut stack, &mut images, 7, false);
+        assert_eq!(
+            Vec::from_iter(stack.services.iter().flat_map(|spec| spec.task.images())),
+            ["pre-a-team.app-7", "pre-a-base-7", "pre-a-base-7", "db"]
+        );
+        let builds = images.iter().filter_map(|image| image.build.as_ref());
+        let jobs = plan(&stack.services, builds.enumerate()).unwrap();
+        let got = jobs.iter().map(|BuildJob { options, build, .. }| {
+            let needs = build_requests::needs(options, options.dockerfile_text()).unwrap();
+            format!("{:?} {:?} {:?}", options.tags, needs.images, build.when)
         });
         assert_eq!(
-            got.unwrap(),
+            Vec::from_iter(got),
             [
-                r#"["pre-a-base-7"] {"base"} 7"#,
-                r#"["pre-a-team.app-7"] {"pre-a-base-7"} 7"#
+                r#"["pre-a-base-7"] {"base"} Always"#,
+                r#"["pre-a-team.app-7"] {"pre-a-base-7"} Always"#
             ]
         );
     }

@@ -12,7 +12,7 @@ use super::convert::ProjectDraft;
 use super::options::DeployOptions;
 use super::view::{ClusterView, Halt};
 use super::{
-    external_networks, folders, host_paths, left_out, levels, manifest_gaps, new_folders, takeover,
+    builds, external_networks, folders, host_paths, left_out, levels, manifest_gaps, new_folders, takeover,
     unnamed_workloads, volumes,
 };
 use crate::stack::frontend::{Messages, StackError};
@@ -45,6 +45,13 @@ pub(crate) fn decide(
     out: &impl Messages,
 ) -> Result<DeployDecision, Halt> {
     let (mut converted, stored) = (draft.converted.clone(), view.stored());
+    let builds_all = options.images.build == Some(true);
+    builds::set_apart(
+        &mut converted.stack,
+        &mut converted.images,
+        options.birth,
+        builds_all,
+    );
     let is_compose = project.reading() == Reading::Compose;
     let mut earlier = if project.is_commit() {
         host_paths::find_for_commit(view, &mut converted)?;

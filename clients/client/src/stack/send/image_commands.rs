@@ -26,12 +26,25 @@ pub fn chosen_services(
     project: &mut LoadedProject<'_>,
     out: &impl Messages,
 ) -> Result<Converted, StackError> {
+    chosen_with_birth(project, 0, out)
+}
+
+/// As [`chosen_services`], with the images of the stack that has this `birth`; 0: the stack is meant to last.
+///
+/// # Errors
+/// As for [`chosen_services`].
+pub fn chosen_with_birth(
+    project: &mut LoadedProject<'_>,
+    birth: u64,
+    out: &impl Messages,
+) -> Result<Converted, StackError> {
     let mut converted = check(
         project,
         (ProjectNode::Unknown, &[]),
         &ImageOptions::default(),
         out,
     )?;
+    builds::set_apart(&mut converted.stack, &mut converted.images, birth, true);
     let (selection, keys) = (&project.options().selection, project.compose.service_names());
     selection.apply(&mut converted, &keys, &[], (Start::Changed, false))?;
     Ok(converted)
@@ -44,7 +57,21 @@ pub fn chosen_services(
 pub async fn build<F: Frontend>(
     client: &Client<F::Error>,
     frontend: &F,
+    project: Converted,
+    edit: impl Fn(&mut Build),
+) -> Result<Vec<String>, F::Error> {
+    build_with_birth(client, frontend, project, 0, edit).await
+}
+
+/// As [`build`], for the services of [`chosen_with_birth`]. The images and their cache end with the stack.
+///
+/// # Errors
+/// As for [`build`].
+pub async fn build_with_birth<F: Frontend>(
+    client: &Client<F::Error>,
+    frontend: &F,
     mut project: Converted,
+    birth: u64,
     edit: impl Fn(&mut Build),
 ) -> Result<Vec<String>, F::Error> {
     project.images = per_container::images(&project.images);
@@ -62,7 +89,8 @@ pub async fn build<F: Frontend>(
     let wanted = (project.images.iter().enumerate())
         .filter_map(|(number, image)| Some((number, image.build.as_ref()?)));
     let (services, mut names) = (&project.stack.services, Vec::new());
-    for job in builds::plan(services, wanted).map_err(StackError::Problems)? {
+    for mut job in builds::plan(services, wanted).map_err(StackError::Problems)? {
+        job.options.cache_scope = birth;
         names.extend_from_slice(&job.options.tags);
         frontend
             .build(

@@ -69,7 +69,9 @@ impl<F: Frontend> Deploy<'_, F> {
             };
         }
         let mut jobs = self.resolve(images, stored).await?;
-        builds::set_apart(&mut jobs, &mut self.stack, self.options.birth);
+        for job in &mut jobs {
+            job.options.cache_scope = self.options.birth;
+        }
         let built: BTreeSet<usize> = jobs.iter().flat_map(|job| job.services.clone()).collect();
         if self.options.is_dry_run {
             self.keep_image_volumes(self.client, stored, &built).await?;

@@ -3,13 +3,14 @@
 use std::collections::BTreeSet;
 
 use model::access::{Grant, Rights, Role};
+use model::compose_names::{CONTAINER_NAME_LABEL, ProjectContainer};
 use model::object::{Object, Service};
-use model::spec::{Mount, RouteTls, StackSpec, VolumeScope};
+use model::spec::{JOINED_LABEL, Mount, RouteTls, ServiceSpec, StackSpec, VolumeScope};
 
 use super::{being_removed, is_named_after};
 use crate::access::neighbours::owner_of;
 use crate::admit::{Refusal, RefusalKind};
-use crate::state::volumes::maker;
+use crate::state::volumes::{maker, with_service_name};
 use crate::state::{State, stack_of_service};
 use crate::txn::{Action, Txn};
 
@@ -22,6 +23,32 @@ pub fn rights_inside(state: &State, rights: &Rights, stack: Option<&str>) -> Rig
         role: Role::Deploy,
         stack: stack.map(str::to_owned),
     }])
+}
+
+/// Whether production cannot get this name from the same files.
+fn is_own_name(name: &str, stack: &str) -> bool {
+    is_named_after(name, stack) || maker::has_prefix(name, stack)
+}
+
+/// Removes each `container_name` that a transient stack would share with production. The aliases stay, so its services find each other.
+pub(in crate::access) fn drop_shared_names(state: &State, stack: Option<&str>, spec: &mut ServiceSpec) {
+    // The name of a single command comes from its user.
+    let Some(stack) = stack.filter(|name| state.transient(name).is_some() && spec.one_off_of().is_none())
+    else {
+        return;
+    };
+    spec.labels
+        .retain(|key, name| !key.starts_with(CONTAINER_NAME_LABEL) || is_own_name(name, stack));
+    for own in &mut spec.task.companions {
+        if let Some(names) = own.container.labels.get_mut(JOINED_LABEL)
+            && names
+                .split(',')
+                .next()
+                .is_some_and(|first| first != own.name && !is_own_name(first, stack))
+        {
+            *names = format!("{},{names}", own.name);
+        }
+    }
 }
 
 /// The objects that a transaction writes into stacks, each with its stack.
@@ -54,7 +81,7 @@ pub(in crate::access) fn check(state: &State, txn: &Txn, rights: &Rights) -> Res
                 .spec
                 .task
                 .mounts()
-                .try_for_each(|mount| check_mount(service, mount))?;
+                .try_for_each(|mount| check_mount(service, stack, mount))?;
             if let Some(parent) = &own.parent {
                 check_hosts(state, service, stack, parent)?;
             }
@@ -68,11 +95,20 @@ pub(in crate::access) fn check(state: &State, txn: &Txn, rights: &Rights) -> Res
     Ok(())
 }
 
-/// The managers can delete only a volume that has a home.
-fn check_mount(service: &Service, mount: &Mount) -> Result<(), Refusal> {
+/// The managers can delete only a volume that has the prefix of its stack, and a home.
+fn check_mount(service: &Service, stack: &str, mount: &Mount) -> Result<(), Refusal> {
     let Some(name) = maker::declared(service, mount) else {
         return Ok(());
     };
+    if !maker::has_prefix(&with_service_name(name, &service.spec.name), stack) {
+        return Err(Refusal::new(
+            RefusalKind::Policy,
+            format!(
+                "E_POLICY: service {}: stack {stack} may not mount the volume {name:.255}, which production or another stack may use: remove `name:`, or begin it with {stack}_. Only an external volume can be shared",
+                service.spec.name
+            ),
+        ));
+    }
     let why = match mount.disk_volume() {
         None => "it has a driver or options",
         Some(volume) if volume.scope == Some(VolumeScope::Node) => "it has the scope node",
@@ -114,9 +150,17 @@ fn check_hosts(state: &State, service: &Service, stack: &str, parent: &str) -> R
     Ok(())
 }
 
-/// The warnings about the files of a child, before their specs are completed.
+/// The warnings about the files of a transient stack, before their specs are completed.
 pub fn deploy_warnings(state: &State, stack: &StackSpec) -> BTreeSet<String> {
     let (name, mut all) = (&stack.namespace, BTreeSet::new());
+    if state.transient(name).is_some() {
+        let services = stack.services.iter().filter(|spec| spec.one_off_of().is_none());
+        for own in services.flat_map(ProjectContainer::of_service) {
+            if let Some(given) = own.given_name.filter(|given| !is_own_name(given, name)) {
+                all.insert(format!("the container_name {given} holds only in the networks of stack {name}, because production may have it: in commands, write {name}-{}-1", own.key));
+            }
+        }
+    }
     let Some(parent) = state.parent_of(Some(name)) else {
         return all;
     };

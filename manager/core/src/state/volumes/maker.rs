@@ -3,7 +3,6 @@
 use model::object::Service;
 use model::spec::{Mount, MountKind, STACK_LABEL};
 
-use super::with_service_name;
 use crate::state::{State, stack_of_service};
 
 /// Whether a name begins with that of a stack and `_`.
@@ -11,14 +10,13 @@ pub(crate) fn has_prefix(name: &str, stack: &str) -> bool {
     name.strip_prefix(stack).is_some_and(|rest| rest.starts_with('_'))
 }
 
-/// The name of the volume, if the stack of `service` declares it under its own prefix. An external one has no label.
+/// The name of the volume, if the stack of `service` declares it. An external one has no label.
 pub(crate) fn declared<'a>(service: &Service, mount: &'a Mount) -> Option<&'a str> {
     let MountKind::Volume { name, labels, .. } = &mount.kind else {
         return None;
     };
     let stack = stack_of_service(service)?;
-    let is_own = labels.get(STACK_LABEL).is_some_and(|label| label == stack)
-        && has_prefix(&with_service_name(name, &service.spec.name), stack);
+    let is_own = labels.get(STACK_LABEL).is_some_and(|label| label == stack) && !name.is_empty();
     is_own.then_some(name.as_str())
 }
 
@@ -39,7 +37,8 @@ pub(crate) fn exists(state: &State, name: &str) -> bool {
 pub(crate) fn stamp(state: &State, service: &Service, written: &str, name: &str) -> u64 {
     let birth = birth_of(state, service);
     let declares = |mount: &Mount| declared(service, mount) == Some(written);
-    if birth != 0 && !exists(state, name) && service.spec.task.mounts().any(declares) {
+    let is_inside = stack_of_service(service).is_some_and(|stack| has_prefix(name, stack));
+    if birth != 0 && is_inside && !exists(state, name) && service.spec.task.mounts().any(declares) {
         birth
     } else {
         0
