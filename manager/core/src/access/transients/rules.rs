@@ -39,14 +39,14 @@ pub(in crate::access) fn drop_shared_names(state: &State, stack: Option<&str>, s
     };
     spec.labels
         .retain(|key, name| !key.starts_with(CONTAINER_NAME_LABEL) || is_own_name(name, stack));
-    for own in &mut spec.task.companions {
-        if let Some(names) = own.container.labels.get_mut(JOINED_LABEL)
+    for companion in &mut spec.task.companions {
+        if let Some(names) = companion.container.labels.get_mut(JOINED_LABEL)
             && names
                 .split(',')
                 .next()
-                .is_some_and(|first| first != own.name && !is_own_name(first, stack))
+                .is_some_and(|first| first != companion.name && !is_own_name(first, stack))
         {
-            *names = format!("{},{names}", own.name);
+            *names = format!("{},{names}", companion.name);
         }
     }
 }
