@@ -20,7 +20,7 @@ use super::{
 use crate::network::routes::authorities;
 use crate::orchestrate::shortfall::{has_ended, has_failed_for_good};
 use crate::orchestrate::{is_paused_by_failure, lost_restart, names_other_restart, revision, stop_timeout};
-use crate::state::migrations::{interrupted_by, is_awaited};
+use crate::state::migrations::{interrupted_by, is_awaited, keeps_crashing};
 use crate::state::{
     Kind, Scratch, State, is_used_by_handover, references_of_service, refers_to, user_of_object,
 };
@@ -225,7 +225,12 @@ pub fn deploy_stack_in_its_reading(
 ///
 /// # Errors
 /// [`Refusal`] if it replaces a running service of a Compose project whose completion another one awaits.
-pub fn check_migrations_go_on(state: &State, name: &str, deploy: &Admitted) -> Result<(), Refusal> {
+pub fn check_migrations_go_on(
+    state: &State,
+    name: &str,
+    deploy: &Admitted,
+    now: Timestamp,
+) -> Result<(), Refusal> {
     if state
         .stack(name)
         .is_none_or(|stack| stack.reading() != Reading::Compose)
@@ -240,13 +245,14 @@ pub fn check_migrations_go_on(state: &State, name: &str, deploy: &Admitted) -> R
         .iter()
         .filter(|action| matches!(action, Action::Put(_)));
     let mut cut = changes.filter_map(|action| interrupted_by(state, action));
-    let Some(job) = cut.find(|job| is_awaited(state, &job.spec.name)) else {
+    let Some(job) = cut.find(|job| is_awaited(state, &job.spec.name) && !keeps_crashing(state, job, now))
+    else {
         return Ok(());
     };
     let job = job.spec.name.as_str();
     let key = job.strip_prefix(&format!("{name}_")).unwrap_or(job);
     Err(Refusal::not_now(format!(
-        "stack {name} was not changed: service {job} has not finished its run, and this deploy would interrupt it. Deploy again after its end. If it hangs or keeps crashing, first run `rswarm compose -p {name} stop {key}`, and check its data for half-done work"
+        "stack {name} was not changed: service {job} has not finished its run, and this deploy would interrupt it. Deploy again after its end. If it hangs, first run `rswarm compose -p {name} stop {key}`, and check its data for half-done work"
     )))
 }
 

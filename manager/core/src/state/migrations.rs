@@ -1,10 +1,17 @@
 //! What deploys and rollbacks mean for the services that run once.
 
+use std::time::Duration;
+
+use model::Timestamp;
 use model::object::{DeployResult, Key, Object, RevisionKind, Service, Stack, Task};
 use model::spec::DependencyCondition;
+use model::task_state::TaskState;
 
 use super::{State, stack_of_service};
 use crate::txn::Action;
+
+/// Covers late reports, and failures that take no measurable time.
+const RETRY_MARGIN: Duration = Duration::from_secs(5);
 
 /// Whether a task is meant to end: it belongs to a job, or another service waits for its completion.
 pub(crate) fn runs_once(state: &State, task: &Task) -> bool {
@@ -22,6 +29,21 @@ pub(crate) fn is_awaited(state: &State, name: &str) -> bool {
 pub(crate) fn has_unfinished_run(state: &State, service: &Service) -> bool {
     service.spec.schedule.is_none()
         && (state.tasks_of_service(service.id)).any(|t| t.is_live() && t.is_running() && runs_once(state, t))
+}
+
+/// Whether each running task repeats failed attempts, and has not clearly outlasted them. Such a run may never end.
+pub(crate) fn keeps_crashing(state: &State, job: &Service, now: Timestamp) -> bool {
+    let length = |task: &Task, end: Timestamp| task.running_at.map_or(Duration::ZERO, |from| end.since(from));
+    let mut running = state
+        .tasks_of_service(job.id)
+        .filter(|t| t.is_live() && t.is_running());
+    running.all(|retry| {
+        state.tasks_of_slot(job.id, retry.slot).any(|old| {
+            old.status.state == TaskState::Failed
+                && (old.spec_version, old.iteration) == (retry.spec_version, retry.iteration)
+                && length(retry, now) <= length(old, old.over_at()) * 2 + RETRY_MARGIN
+        })
+    })
 }
 
 /// Whether the change of a service to `new`, or its removal, ends a run before its completion.

@@ -258,16 +258,36 @@ fn both_deploys_name_an_interrupted_migration() {
     assert!(cause.ends_with("interrupted the run of shop_job"), "{cause}");
 }
 
+fn project(step: &str) -> StackSpec {
+    let mut stack = files(step);
+    stack.reading = model::spec::Reading::Compose;
+    for service in &mut stack.services {
+        service.task.container.mounts.clear();
+    }
+    stack
+}
+
+#[test]
+fn a_crashing_migration_can_be_replaced_until_a_retry_outlasts_the_failures() {
+    let (mut sim, mut first) = (Sim::new(1), project("a,a,job,runs:brief"));
+    sim.write_at(Level::OURS);
+    first.services[0].task.restart.condition = model::spec::RestartCondition::OnFailure;
+    let made = admit::deploy_stack(&sim.state, first, true, sim.now, &mut sim.ids);
+    sim.commit(made.unwrap().txn);
+    sim.run(15);
+    let mut guards_long_retry = false;
+    for _ in 0..30 {
+        sim.run(1);
+        let next = admit::deploy_stack(&sim.state, project("a,b,job"), true, sim.now, &mut sim.ids).unwrap();
+        let check = |now| admit::check_migrations_go_on(&sim.state, "shop", &next, now);
+        check(sim.now).unwrap();
+        guards_long_retry |= check(sim.now + Duration::from_secs(30)).is_err();
+    }
+    assert!(guards_long_retry);
+}
+
 #[test]
 fn a_deploy_of_a_project_replaces_no_running_migration() {
-    let project = |step: &str| {
-        let mut stack = files(step);
-        stack.reading = model::spec::Reading::Compose;
-        for service in &mut stack.services {
-            service.task.container.mounts.clear();
-        }
-        stack
-    };
     for (first, second, is_refused) in [
         ("a,a,job,runs:a", "a,b,job", true),
         ("a,a,job,runs:a", "b,a,job,runs:a", false),
@@ -281,7 +301,7 @@ fn a_deploy_of_a_project_replaces_no_running_migration() {
         sim.commit(made.unwrap().txn);
         sim.run(30);
         let next = admit::deploy_stack(&sim.state, project(second), true, sim.now, &mut sim.ids);
-        let refusal = admit::check_migrations_go_on(&sim.state, "shop", &next.unwrap()).err();
+        let refusal = admit::check_migrations_go_on(&sim.state, "shop", &next.unwrap(), sim.now).err();
         let found = refusal.map(|why| why.to_string().contains("compose -p shop stop job`"));
         assert_eq!(found, is_refused.then_some(true), "{first} {second}");
     }
