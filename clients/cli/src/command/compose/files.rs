@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 use std::iter::once;
+use std::time::Duration;
 
 use client::stack::{self, FoundProject, Machine, ProjectOptions, PullOptions};
-use deploy::Converted;
+use deploy::{Converted, ServiceImage};
 
 use super::unsupported::refuse_options;
 use crate::caller::Caller;
@@ -16,19 +17,39 @@ use crate::contexts::Contexts;
 use crate::locate::births;
 use crate::render;
 
+/// Longest wait for the managers. It outlasts an election.
+const BIRTHS_LIMIT: Duration = Duration::from_secs(5);
+
 /// The chosen services with the images that a deploy gives them, and the birth of their stack.
+/// Images need no quorum, so without an answer the stack counts as lasting.
 async fn convert(
     client: &Client,
     mut options: ProjectOptions,
     keys: &[String],
     with_dependencies: bool,
 ) -> Result<(Converted, u64), Fail> {
-    let births = Box::pin(births(client)).await;
+    let births = tokio::time::timeout(BIRTHS_LIMIT, Box::pin(births(client))).await;
+    let births = births.ok().and_then(Result::ok);
     (options.selection.keys, options.selection.no_deps) = (keys.to_vec(), !with_dependencies);
     let (machine, out) = (Machine::of_process()?, Terminal::default());
     let mut project = FoundProject::find(&machine, &options, &out)?.load()?;
-    let birth = births?.get(&project.name).copied().unwrap_or(0);
-    Ok((stack::chosen_with_birth(&mut project, birth, &out)?, birth))
+    let birth = births
+        .as_ref()
+        .and_then(|all| all.get(&project.name).copied())
+        .unwrap_or(0);
+    let chosen = stack::chosen_with_birth(&mut project, birth, &out)?;
+    let has_build = |first: &ServiceImage| {
+        once(first)
+            .chain(&first.companions)
+            .any(|own| own.build.is_some())
+    };
+    if births.is_none() && chosen.images.iter().any(has_build) {
+        render::warn(&format!(
+            "no manager has told whether stack {} ends by itself, so its images keep the names in its files",
+            project.name
+        ));
+    }
+    Ok((chosen, birth))
 }
 
 /// The services that a command names, as the files have them.
