@@ -94,7 +94,8 @@ async fn only_a_valid_cookie_and_our_own_pages_reach_the_daemon() {
         ("GET /logout", vec![valid], 200, "", "WhoAmI"),
         ("GET /login/callback?code=a&state=b", vec![], 401, "", list),
         (scale, vec![valid, OURS], 303, "/services/web", "WhoAmI ScaleServices"),
-        ("POST /stacks/shop/remove", vec![valid, OURS], 400, "", "WhoAmI"),
+        // Without the typed name, the console only reads what it needs to show the form again.
+        ("POST /stacks/shop/remove", vec![valid, OURS], 400, "", "WhoAmI List ListFollows"),
         ("POST /volumes/data/promote", vec![valid, OURS], 400, "", "WhoAmI"),
         (scale, vec![OURS], 401, "", list),
         (scale, vec![valid], 403, "", ""),
