@@ -260,7 +260,7 @@ fn told(sim: &mut Sim, seconds: u64) -> Vec<NoticeEvent> {
         sim.commit(plan(&sim.state, sim.now).txn);
         assert!(plan(&sim.state, sim.now).txn.is_empty());
         let state = sim.state.clone();
-        for (seen, _) in callable(&state) {
+        for (seen, _) in callable(&state).filter(|(r, _)| r.heartbeat.is_some() || r.outbox.due.is_some()) {
             events.extend(seen.outbox.due.iter().flat_map(|m| &m.notices).map(|n| n.event));
             sim.commit(record(&sim.state, seen, &Ok(()), sim.now).txn);
             assert!(record(&sim.state, seen, &Ok(()), sim.now).txn.is_empty());
