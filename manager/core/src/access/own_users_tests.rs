@@ -126,7 +126,8 @@ fn an_older_client_does_not_remove_the_namespace() {
 
 #[test]
 fn a_node_that_cannot_map_users_gets_no_such_task() {
-    for unable in [&[1][..], &[2][..], &[1, 2][..]] {
+    // Node 99 is the drained manager. While it can map users, a service may wait for it.
+    for unable in [&[1][..], &[2][..], &[1, 2, 99][..]] {
         let (mut sim, mut shop) = (Sim::new(2), stack("shop"));
         for number in unable {
             let mut node = (**sim.state.node(NodeId(*number)).unwrap()).clone();
