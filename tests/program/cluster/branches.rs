@@ -82,7 +82,7 @@ fn traces(bed: &Bed) -> Result<BTreeSet<&'static str>, Failed> {
         "stack ls",
         "stack history",
         "service ls",
-        "volume ls",
+        "volume ls --cluster",
         "network ls",
         "route ls",
         "policy ls",
@@ -101,6 +101,8 @@ fn traces(bed: &Bed) -> Result<BTreeSet<&'static str>, Failed> {
             .then_some("certificates"),
     );
     for host in bed.hosts.all() {
+        let volumes = bed.ok(host.number, "volume ls")?;
+        found.extend(volumes.contains("pre-").then_some("volume ls"));
         let images = bed.ok(host.number, "image ls -a -q --filter label=rswarm.transient")?;
         found.extend((!images.trim().is_empty()).then_some("images"));
         found.extend((!bed.containers(host.number, "pre-")?.is_empty()).then_some("containers"));
@@ -198,6 +200,7 @@ fn come_and_go(bed: &Bed, rounds: usize, width: usize, kill_every: usize) -> Out
         let found = traces(bed)?;
         for place in [
             "volume ls",
+            "volume ls --cluster",
             "network ls",
             "certificates",
             "images",
