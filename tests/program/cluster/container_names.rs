@@ -138,7 +138,7 @@ fn docker_renews_copies(bed: &Bed, socket: &Path, folder: &Path) -> Outcome {
     restart("204 No Content", "third")?;
     fs::remove_file(folder.join("key"))?;
     restart(
-        "has started, but service wiki_db has an earlier copy of ./key",
+        "has started, but service wiki_db may have an earlier copy of ./key",
         "third",
     )?;
 

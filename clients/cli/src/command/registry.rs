@@ -402,6 +402,7 @@ pub(crate) async fn login(client: &Client, args: LoginArgs) -> Result<u8, Fail> 
         return Err(Fail::new("the password is empty"));
     }
     if let Some(stack) = args.stack {
+        let secret = ImageRef::parse(&format!("{registry}/image")).login_secret_of(&stack);
         let login = StoreRegistryLoginRequest {
             stack,
             registry,
@@ -412,7 +413,7 @@ pub(crate) async fn login(client: &Client, args: LoginArgs) -> Result<u8, Fail> 
         for warning in images::store_login(client, login).await? {
             render::warn(&warning);
         }
-        render::line("Login Succeeded");
+        render::line(format!("Login Succeeded: stored as the secret {secret}"));
         return Ok(0);
     }
     let request = CheckLoginRequest {

@@ -61,7 +61,7 @@ pub(crate) enum Command {
         #[arg(required = true, value_name = "SERVICE=REPLICAS")]
         scales: Vec<String>,
     },
-    /// Restart the tasks of a service by a rollout, with the same image and files
+    /// Restart the tasks of a service by a rollout, with the same image
     #[command(
         after_help = "A stopped service starts. For new containers, use `rswarm service update --force`."
     )]

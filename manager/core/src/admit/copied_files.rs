@@ -10,8 +10,9 @@ use model::access::Rights;
 use model::ids::IdSource;
 use model::object::{CopiedPath, CopyOrigin, CopyRenewal, Key, NamedCopies, Object, ObjectKind, Service};
 use model::spec::{
-    ConfigRef, ConfigSpec, ContainerSpec, FILE_PATH_LABEL, FileTarget, Labels, PROJECT_FILE_LABEL, SecretRef,
-    SecretSpec, ServiceSpec, StackOrigin, StackSource, StackSpec, UNLOADED_LABEL, is_copied_file,
+    ConfigRef, ConfigSpec, ContainerSpec, FILE_PATH_LABEL, FileTarget, Labels, PROJECT_FILE_LABEL,
+    STACK_LABEL, SecretRef, SecretSpec, ServiceSpec, StackOrigin, StackSource, StackSpec, UNLOADED_LABEL,
+    is_copied_file,
 };
 use model::{ConfigId, Level, SecretId, Timestamp};
 
@@ -51,6 +52,20 @@ impl<'a> CopyContent<'a> {
             .or(labels.get(FILE_PATH_LABEL))
             .map(String::as_str)
     }
+
+    /// The current version if that is a replaced one, which a job lacks until its next start; else this version if it is one.
+    fn replaced(self, state: &'a State) -> Option<Self> {
+        let (kind, name, labels, _) = self.parts();
+        let current = match state.named(kind, name) {
+            Some(Key::Secret(id)) => state.secret(id).map(|file| Self::Secret(&file.spec)),
+            Some(Key::Config(id)) => state.config(id).map(|file| Self::Config(&file.spec)),
+            _ => None,
+        };
+        current.into_iter().chain([self]).find(|version| {
+            let own = version.parts().2;
+            own.contains_key(REPLACED_LABEL) && own.get(STACK_LABEL) == labels.get(STACK_LABEL)
+        })
+    }
 }
 
 /// Secrets and configs of a container, by their paths in it.
@@ -86,11 +101,12 @@ struct CopiedMount<'a> {
     on_disk: CopiedFiles<'a>,
 }
 
-impl CopiedMount<'_> {
+impl<'a> CopiedMount<'a> {
     /// Lets each replaced version stand for its file on disk. A folder with other files stays unread if it is.
-    fn keep_replaced(&mut self) {
-        let mut replaced = self.deployed.clone();
-        replaced.retain(|_, (_, content)| content.parts().2.contains_key(REPLACED_LABEL));
+    fn keep_replaced(&mut self, state: &'a State) {
+        let replaced: CopiedFiles<'a> = (self.deployed.iter())
+            .filter_map(|(at, &(target, content))| Some((at.clone(), (target, content.replaced(state)?))))
+            .collect();
         if !self.on_disk.is_empty() || replaced.len() == self.deployed.len() {
             self.on_disk.extend(replaced);
         }
@@ -166,7 +182,9 @@ fn compare<'a>(state: &'a State, service: &'a Service, project: &'a StackSpec) -
             }
         }
     }
-    mounts.values_mut().for_each(CopiedMount::keep_replaced);
+    for mount in mounts.values_mut() {
+        mount.keep_replaced(state);
+    }
     mounts
 }
 
@@ -237,7 +255,9 @@ pub fn outdated_copies(state: &State, service: &Service, project: &StackSpec) ->
     } else {
         "`rswarm compose restart` or `rswarm up` renews it".into()
     };
-    let has = renewal_of_all_tasks(state, service).map_or("has", |_| "may have");
+    let is_certain =
+        mounts.values().any(CopiedMount::is_outdated) && renewal_of_all_tasks(state, service).is_none();
+    let has = if is_certain { "has" } else { "may have" };
     Some(format!(
         "service {} {has} an earlier copy of {paths}: {way}",
         service.spec.name
@@ -646,7 +666,7 @@ fn replace_files(
 #[cfg(test)]
 mod tests {
     use model::access::Role;
-    use model::spec::{Mount, MountKind, Reading, STACK_LABEL, TmpfsMount};
+    use model::spec::{Mount, MountKind, Reading, TmpfsMount};
 
     use super::*;
     use crate::admit::deploy_stack;
@@ -868,6 +888,33 @@ mod tests {
             );
             deploy(&mut sim, sent("a=9 b=3"));
             assert_eq!(renewal(&sim).unwrap().origin.paths.len(), 1);
+        }
+    }
+
+    #[test]
+    fn a_job_gets_a_replaced_value_when_it_runs_again() {
+        let (mut sim, mut sent) = (Sim::new(2), on_node("/st", "v1", "a=1", Some(0)));
+        sent.services[0].mode = model::spec::ServiceMode::GlobalJob;
+        sent.services[0].task.restart.condition = model::spec::RestartCondition::OnFailure;
+        sim.write_at(Level::REPLACED_FILES);
+        deploy(&mut sim, sent.clone());
+        let request = crate::admit::FileReplacement {
+            kind: Kind::Config,
+            reference: "st_conf-a",
+            version: None,
+            data: Some(b"9".as_slice()),
+            rights: &Rights::everywhere(Role::Admin),
+            confine: &|_| Ok(()),
+        };
+        let made = crate::admit::replace_file(&sim.state, &request, sim.now, &mut sim.ids);
+        sim.admit(made);
+        for (switch, wanted) in [(Switch::Stop, b"1"), (Switch::Start, b"9")] {
+            let names = ["web".to_owned()];
+            let made = switch_with_copies(&sim.state, &names, switch, None, &sent, sim.now, &mut sim.ids);
+            sim.admit(made);
+            sim.run(30);
+            let id = sim.web().spec.task.configs().next().unwrap().id;
+            assert_eq!(sim.state.config(id).unwrap().spec.data, wanted);
         }
     }
 
@@ -1114,7 +1161,7 @@ mod tests {
                 StackSpec::default(),
                 "12",
                 true,
-                "not read the project in laptop:/st",
+                "may have an earlier copy of ./conf: this command has not read the project in laptop:/st",
             ),
             (vec![Start], grown.clone(), "12", false, "too large"),
             (vec![Restart], grown, "12", true, "too large"),

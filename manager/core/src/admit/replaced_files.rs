@@ -256,6 +256,9 @@ fn update_users(
     super::placement::check(state, scratch, &updated)?;
     route::check(state, scratch, &updated, warnings)?;
     let dependents = dependencies::restart_dependents(state, scratch, updated.clone(), &[], now, warnings)?;
+    for id in &updated {
+        super::switch::check_dependencies(state, scratch, *id)?;
+    }
     updated.extend(dependents);
     unchanged.retain(|id| !updated.contains(id));
     let all = updated
@@ -423,9 +426,10 @@ mod tests {
     }
 
     #[test]
-    fn a_migration_does_not_run_again() {
+    fn a_migration_does_not_run_again_and_a_failed_one_is_not_awaited() {
         let (mut sim, mut web, mut migrate) = (cluster(), user("web"), user("migrate"));
         migrate.task.restart.condition = RestartCondition::None;
+        migrate.task.container.image = "crash".into();
         web.task.depends_on.push(model::spec::Dependency {
             service: "migrate".into(),
             condition: model::spec::DependencyCondition::Completed,
@@ -443,6 +447,9 @@ mod tests {
         let made = replace(&mut sim, "st_key", None, Some("new")).unwrap();
         assert!(made.warnings.concat().contains("service migrate keeps"));
         assert!(made.changes.iter().all(|own| own.name != "migrate"));
+        sim.run(30);
+        let refusal = replace(&mut sim, "st_key", None, Some("new")).unwrap_err();
+        assert!(refusal.to_string().contains("migrate, which has failed"));
     }
 
     #[test]

@@ -219,7 +219,7 @@ pub fn create(
 /// The reasons why a new receiver may stay silent.
 fn warnings(state: &State, receiver: &Receiver) -> Vec<String> {
     let empty = (receiver.stack.as_deref())
-        .filter(|stack| state.stack_objects(stack).next().is_none())
+        .filter(|stack| state.stack_objects(stack).next().is_none() && !state.is_parent(stack))
         .map(|stack| format!("stack {stack} does not exist yet: check its name"));
     let drill = state.is_drill().then(|| IN_DRILL.to_owned());
     [empty, drill].into_iter().flatten().collect()
