@@ -18,6 +18,8 @@ pub struct ServiceOutline {
     pub is_active: bool,
     /// Its image, or the name of the image that it builds.
     pub image: String,
+    /// Whether it has the key `build`.
+    pub has_build: bool,
     /// The names of its named volumes in the cluster, also of the external ones.
     pub volumes: BTreeSet<String>,
     /// Its anonymous volumes, also those of its images.
@@ -33,6 +35,7 @@ impl ServiceOutline {
         let mut outline = Self {
             key: service.key.clone(),
             image: super::build::name(service, namespace),
+            has_build: service.source.build.is_some(),
             constraints: service.deploy.placement.constraints.clone(),
             ..Self::default()
         };

@@ -283,6 +283,8 @@ pub(crate) fn only_its_branch_or_its_time_ends_a_stack(bed: &Bed) -> Outcome {
         "ends with its branch",
     )?;
     bed.refused(1, &format!("{up} -p pre-7"), "--expires and --parent pre")?;
+    let early = format!("compose -f {}/compose.yaml -p pre-9 build", git.folder.display());
+    bed.refused(1, &early, "up --expires")?;
     equal(
         "production's image after the refusals",
         &production(bed)?,

@@ -124,9 +124,12 @@ fn plan(stack: &str, names: &StackVolumes, nodes: &[NodeVolumeList], known: &[Cl
                 continue;
             }
         };
-        plan.notes.push(format!(
-            "Volume {name} stays, because {why}: `rswarm volume rm --cluster {name}` removes it"
-        ));
+        // The volume of another stack may be that of production.
+        plan.notes.push(if is_owner || (is_own && is_made && !is_meant) {
+            format!("Volume {name} stays, because {why}: `rswarm volume rm --cluster {name}` removes it")
+        } else {
+            format!("Volume {name} stays, because {why}")
+        });
     }
     plan
 }

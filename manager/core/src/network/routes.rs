@@ -199,7 +199,11 @@ fn check_claims(state: &State, changed: &[ServiceId]) -> Result<(), RouteError> 
     all.sort_by_key(|(is_changed, ..)| *is_changed);
     let mut claims = RouteClaims::default();
     for (is_changed, service, object) in &all {
-        let first = claims.claim(object.stack(), &service.spec).into_iter().next();
+        // Only a claimant with a stack gets the advice to take a route, which a transient stack should not do.
+        let stack = object
+            .stack()
+            .filter(|name| !*is_changed || state.transient(name).is_none());
+        let first = claims.claim(stack, &service.spec).into_iter().next();
         if let Some(problem) = first.filter(|_| *is_changed) {
             return Err(RouteError::Claimed(problem));
         }

@@ -2,9 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use deploy::{Build, BuildContext, BuildWhen, Problem, PullPolicy, ServiceBuild, ServiceImage};
+use deploy::{
+    Build, BuildContext, BuildWhen, Problem, PullPolicy, ServiceBuild, ServiceImage, ServiceOutline,
+};
 use model::object::built_image_name;
-use model::spec::{ImageRef, ServiceSpec, StackSpec};
+use model::spec::{ImageRef, Reading, ServiceSpec, StackSpec};
 use proto::host::{BuildHostName, BuildOptions, Image};
 
 use super::per_container;
@@ -172,8 +174,14 @@ pub(crate) fn plan<'a>(
 /// Gives each build of a transient stack its own image, because the files also describe production. `birth` 0 changes nothing.
 ///
 /// It needs all services of the files, since one may run or extend the image of another. Swarm's files have a build beside `image`
-/// only with `builds_all`.
-pub(crate) fn set_apart(stack: &mut StackSpec, images: &mut [ServiceImage], birth: u64, builds_all: bool) {
+/// only with `builds_all`. The `outline` adds the builds of inactive profiles.
+pub(crate) fn set_apart(
+    stack: &mut StackSpec,
+    images: &mut [ServiceImage],
+    outline: impl FnOnce() -> Vec<ServiceOutline>,
+    birth: u64,
+    builds_all: bool,
+) {
     if birth == 0 {
         return;
     }
@@ -187,6 +195,12 @@ pub(crate) fn set_apart(stack: &mut StackSpec, images: &mut [ServiceImage], birt
         built_image_name(&stack.namespace, &service.replace('/', "."), birth)
     };
     let mut renamed = BTreeMap::new();
+    if stack.reading == Reading::Compose {
+        for own in outline().iter().filter(|own| own.has_build && !own.is_active) {
+            let name = built_image_name(&stack.namespace, &own.key, birth);
+            renamed.insert(ImageRef::parse(&own.image).key(), name);
+        }
+    }
     for (spec, source) in services.iter().zip(&sources) {
         if let Some(build) = source.build.as_ref().filter(|build| is_used(build)) {
             for tag in options(spec, &build.inputs).tags {
@@ -305,7 +319,7 @@ mod tests {
             ("base:latest", ""),
             ("db", ""),
         ]);
-        set_apart(&mut stack, &mut images, 7, false);
+        set_apart(&mut stack, &mut images, Vec::new, 7, false);
         assert_eq!(
             Vec::from_iter(stack.services.iter().flat_map(|spec| spec.task.images())),
             ["pre-a-team.app-7", "pre-a-base-7", "pre-a-base-7", "db"]
@@ -323,6 +337,20 @@ mod tests {
                 r#"["pre-a-team.app-7"] {"pre-a-base-7"} Always"#
             ]
         );
+    }
+
+    #[test]
+    fn a_transient_stack_runs_its_own_image_of_an_inactive_profile() {
+        let (mut stack, mut images) = project(&[("app", "")]);
+        stack.reading = Reading::Compose;
+        let builder = ServiceOutline {
+            key: "test".into(),
+            image: "app".into(),
+            has_build: true,
+            ..ServiceOutline::default()
+        };
+        set_apart(&mut stack, &mut images, || vec![builder], 7, false);
+        assert_eq!(stack.services[0].task.container.image, "pre-a-test-7");
     }
 
     #[test]

@@ -49,6 +49,7 @@ pub(crate) fn decide(
     builds::set_apart(
         &mut converted.stack,
         &mut converted.images,
+        || project.outline(),
         options.birth,
         builds_all,
     );

@@ -44,7 +44,13 @@ pub fn chosen_with_birth(
         &ImageOptions::default(),
         out,
     )?;
-    builds::set_apart(&mut converted.stack, &mut converted.images, birth, true);
+    builds::set_apart(
+        &mut converted.stack,
+        &mut converted.images,
+        || project.outline(),
+        birth,
+        true,
+    );
     let (selection, keys) = (&project.options().selection, project.compose.service_names());
     selection.apply(&mut converted, &keys, &[], (Start::Changed, false))?;
     Ok(converted)

@@ -34,7 +34,9 @@ pub(super) fn check(case: &ProjectCase<'_>) -> Vec<String> {
             old.name
         )));
     }
-    reasons.extend(volume.filter(|_| request.removes_volumes).map(|volume| format!(
+    // Each job of a pipeline has its own checkout, and the data goes with the deadline anyway.
+    let expires = state.transient(name).is_some_and(|own| own.expiry().is_some());
+    reasons.extend(volume.filter(|_| request.removes_volumes && !expires).map(|volume| format!(
         "-v would delete its data, such as volume {volume}, which was created from {from}. Run the command there, leave out -v, or add --change-origin"
     )));
     reasons
