@@ -10,7 +10,7 @@ mod membership;
 mod registry_login;
 mod serve;
 mod spares;
-mod transients;
+pub(crate) mod transients;
 
 use std::sync::Arc;
 

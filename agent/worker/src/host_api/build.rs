@@ -9,7 +9,6 @@ use image::{
     BuildCommand, BuildEvent, BuildHost, BuildMount, BuildNetwork, BuildRequest, BuildSecret, BuildSource,
     OnProgress, Platform, PullRequest, Reference, RegistryLogin, StepEvent,
 };
-use model::object::TRANSIENT_LABEL;
 use model::spec::HOST_GATEWAY;
 use proto::host as w;
 use runtime::{
@@ -26,6 +25,7 @@ use super::{Events, HostService, QUEUE, done};
 use crate::build_containers::BuildContainer;
 use crate::containers::{HostContainers, check_memory};
 use crate::hardware;
+use crate::images::transients::transient_labels;
 use crate::images::{FetchStatus, Images, credentials};
 use crate::tasks::{OWN_NAME_ADDRESS, container_config};
 use causes::{AnyError, chain};
@@ -58,7 +58,7 @@ pub(crate) fn build(
     if options.cache_scope != 0 {
         options
             .labels
-            .insert(TRANSIENT_LABEL.into(), options.cache_scope.to_string());
+            .extend(transient_labels(options.cache_scope, &options.tags));
     }
     let hosts = options.hosts.into_iter().map(|h| (h.name, h.address));
     let secrets = options

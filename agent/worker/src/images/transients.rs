@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use causes::chain;
 use image::{ImageStore, ImageSummary, PruneRequest, StoreError};
-use model::object::{TRANSIENT_LABEL, built_image_name};
+use model::object::TRANSIENT_LABEL;
 use model::spec::ImageRef;
 
 use super::Images;
@@ -14,18 +14,23 @@ use crate::blocking::blocking;
 /// Time between two looks. A node asks a manager only while it has something of a transient stack.
 const LOOK_EVERY: Duration = Duration::from_secs(10);
 
+/// Label with the keys of the names that the build of a transient stack has given to its image, separated by spaces.
+const NAMES_LABEL: &str = "rswarm.transient-names";
+
+/// The labels of an image that is built with these `names` for the stack with this `birth`.
+pub(crate) fn transient_labels(birth: u64, names: &[String]) -> [(String, String); 2] {
+    let keys = Vec::from_iter(names.iter().map(|name| ImageRef::parse(name).key()));
+    [
+        (TRANSIENT_LABEL.into(), birth.to_string()),
+        (NAMES_LABEL.into(), keys.join(" ")),
+    ]
+}
+
 /// The birth of the stack with which an image goes. An image stays if a registry has it, or if a user has given it another name.
 fn birth_of(image: &ImageSummary) -> Option<u64> {
     let birth: u64 = image.labels.get(TRANSIENT_LABEL)?.parse().ok()?;
-    let is_of_build = |text: &String| {
-        let name = ImageRef::parse(text);
-        let parts = name
-            .name
-            .rsplit_once('-')
-            .and_then(|(start, _)| start.split_once('-'));
-        parts.is_some_and(|(stack, service)| name.name == built_image_name(stack, service, birth))
-            && name.tag.is_none_or(|tag| tag == "latest")
-    };
+    let keys = image.labels.get(NAMES_LABEL)?;
+    let is_of_build = |name: &String| keys.split(' ').any(|key| key == ImageRef::parse(name).key());
     (birth != 0 && image.digests.is_empty() && image.references.iter().all(is_of_build)).then_some(birth)
 }
 
@@ -106,26 +111,28 @@ mod tests {
 
     #[test]
     fn an_image_goes_with_its_stack_only_while_it_has_no_other_name() {
-        let own = built_image_name("pre-a", "web", 7);
+        let own = "pre-a-web-7";
         let words =
-            |text: &str| Vec::from_iter(text.replace("OWN", &own).split_whitespace().map(str::to_owned));
+            |text: &str| Vec::from_iter(text.replace("OWN", own).split_whitespace().map(str::to_owned));
         for row @ (label, names, digests, birth) in [
             ("7", "OWN:latest", "", Some(7)),
             ("7", "", "", Some(7)),
             ("7", "OWN:latest shop:latest", "", None),
+            ("7", "my-copy-7:latest", "", None),
             ("7", "OWN:keep", "", None),
             ("7", "", "r.test/shop@sha256:1", None),
             ("0", "", "", None),
             ("", "OWN:latest", "", None),
         ] {
-            let image = ImageSummary {
+            let mut image = ImageSummary {
                 id: String::new(),
                 references: words(names),
                 digests: words(digests),
                 created_ms: 0,
                 size: 0,
-                labels: [(TRANSIENT_LABEL.to_owned(), label.to_owned())].into(),
+                labels: transient_labels(7, &words("OWN")).into(),
             };
+            image.labels.insert(TRANSIENT_LABEL.into(), label.into());
             assert_eq!(birth_of(&image), birth, "{row:?}");
         }
     }
