@@ -15,6 +15,11 @@ use crate::build_requests;
 /// The label of an image that was built with arguments of the command line. Its value is the fingerprint of the build without them.
 pub(crate) const INPUTS_LABEL: &str = "compose.build-inputs";
 
+/// The label whose value is the project that has built an image as `name`. It has the name, because other images inherit labels.
+pub(crate) fn project_label(name: &str) -> String {
+    format!("compose.project-of.{}", ImageRef::parse(name).key())
+}
+
 /// One build of a deploy.
 pub(crate) struct BuildJob<'a> {
     /// The services that get the image, by their numbers in the stack. The first one gives the build its name.
@@ -37,6 +42,16 @@ pub(crate) fn named<'i>(images: &'i [Image], name: &str) -> Option<&'i Image> {
 }
 
 impl BuildJob<'_> {
+    /// Records for which stack the image is built.
+    pub(crate) fn assign_to(&mut self, stack: &str, birth: u64) {
+        self.options.cache_scope = birth;
+        // Without `image`, the first name is made of that of the stack, so no other project has it.
+        let is_named_by_stack = self.build.when == BuildWhen::Always && !self.build.is_by_policy;
+        for name in self.options.tags.iter().skip(usize::from(is_named_by_stack)) {
+            self.options.labels.insert(project_label(name), stack.to_owned());
+        }
+    }
+
     /// Whether a node with the images `there` can build in place of the called one. It needs each base that the user has `here`, and
     /// an image for a registry must be here for its push.
     pub(crate) fn can_run_elsewhere(&self, here: &[Image], there: &[Image]) -> bool {
@@ -208,15 +223,23 @@ pub(crate) fn set_apart(
             }
         }
     }
+    let mut builds = BTreeMap::new();
     for (spec, source) in services.iter_mut().zip(&mut sources) {
         if let Some(build) = source.build.as_mut().filter(|build| is_used(build)) {
             rename_bases(spec, &mut build.inputs, renamed.clone());
             build.inputs.tags.clear();
             build.when = BuildWhen::Always;
             spec.task.container.image = own_name(spec);
+            builds.insert(own_name(spec), build.clone());
         } else if let Some(name) = new_name(&renamed, &spec.task.container.image) {
             source.pull = Some(PullPolicy::Never);
             spec.task.container.image.clone_from(name);
+        }
+    }
+    // A command may select a service without the one that builds its image. Equal builds run once.
+    for (spec, source) in services.iter().zip(&mut sources) {
+        if let Some(build) = builds.get(&spec.task.container.image) {
+            source.build = Some(build.clone());
         }
     }
     stack.services = per_container::joined(services);
@@ -324,6 +347,7 @@ mod tests {
             Vec::from_iter(stack.services.iter().flat_map(|spec| spec.task.images())),
             ["pre-a-team.app-7", "pre-a-base-7", "pre-a-base-7", "db"]
         );
+        assert!(images[2].build.is_some() && images[3].build.is_none());
         let builds = images.iter().filter_map(|image| image.build.as_ref());
         let jobs = plan(&stack.services, builds.enumerate()).unwrap();
         let got = jobs.iter().map(|BuildJob { options, build, .. }| {
