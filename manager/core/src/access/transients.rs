@@ -21,7 +21,7 @@ use crate::txn::Action;
 
 pub(super) use rules::{check, drop_shared_names};
 pub use rules::{creation_warning, deploy_warnings, rights_inside};
-pub use sweep::sweep;
+pub use sweep::{sweep, sweep_version};
 
 /// Maximum length of the name of a transient stack, in bytes. With `_SERVICE`, it must fit into 63.
 const NAME_MAX: usize = 40;

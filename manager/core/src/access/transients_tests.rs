@@ -97,12 +97,16 @@ fn lists(sim: &mut Sim, branches: &str) -> Vec<String> {
 }
 
 fn passes(sim: &mut Sim, seconds: u64) {
+    let mut idle_at = None;
     for _ in 0..seconds {
         for steps in 0..=100 {
             let txn = transients::sweep(&sim.state, &sim.reports, sim.now).txn;
+            let version = Some(transients::sweep_version(&sim.state, sim.now));
             if txn.is_empty() {
+                idle_at = version;
                 break;
             }
+            assert_ne!(version, idle_at, "the leader would miss this step");
             assert!(steps < 100, "the sweep never rests");
             sim.commit(txn);
         }

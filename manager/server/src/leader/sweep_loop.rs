@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use manager_core::access::transients::sweep;
+use manager_core::access::transients::{sweep, sweep_version};
 use manager_core::audit;
 use model::audit::Actor;
 use model::object::Object;
@@ -22,12 +22,15 @@ pub(crate) async fn run(writer: Arc<WriteQueue>, volumes: Arc<ClusterVolumes>) {
 }
 
 async fn lead(writer: &WriteQueue, volumes: &Arc<ClusterVolumes>) {
+    let (mut idle_at, mut has_warned) = (None, false);
     loop {
         let (state, changes) = writer.log.read_and_subscribe();
         let (now, pause) = (writer.log.now(), state.transients().next().map(|_| TICK));
-        let is_idle = sweep(&state, &volumes.reports(), now).txn.is_empty();
+        let version = Some(sweep_version(&state, now));
+        let is_idle = version == idle_at || sweep(&state, &volumes.reports(), now).txn.is_empty();
         drop(state);
         if is_idle {
+            (idle_at, has_warned) = (version, false);
             let matters = |object: &Object| matches!(object, Object::Access(record) if record.entry.transient().is_some());
             changes.wait_for(pause, matters).await;
             continue;
@@ -44,7 +47,10 @@ async fn lead(writer: &WriteQueue, volumes: &Arc<ClusterVolumes>) {
             Ok(step)
         });
         if let Err(error) = written.await {
-            tracing::debug!(%error, "an ended stack is removed later");
+            if !has_warned {
+                tracing::warn!(%error, "cannot remove a stack that has ended: trying again");
+            }
+            has_warned = true;
             sleep(TICK).await;
         }
     }

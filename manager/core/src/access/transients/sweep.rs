@@ -13,11 +13,25 @@ use crate::state::{Scratch, State, follow_id, receiver_id, transient_id, user_of
 use crate::volumes::admission::protection::check_secret_removal;
 use crate::volumes::replication::{VolumeReports, record_of_removal};
 
-/// The next step in the removal of one stack; empty if none is due. A drill has the deadlines of its backup, so it removes nothing.
+/// The stacks whose removal is due. A drill has the deadlines of its backup, so it removes nothing.
+fn due(state: &State, now: Timestamp) -> impl Iterator<Item = &Transient> {
+    let is_due =
+        move |own: &&Transient| own.ending.is_some() || own.expiry().is_some_and(|(_, at)| at <= now);
+    state
+        .transients()
+        .filter(move |_| !state.is_drill())
+        .filter(is_due)
+}
+
+/// A [`sweep`] that was empty stays so while this value is the same. It reads only the records of transient stacks.
+pub fn sweep_version(state: &State, now: Timestamp) -> (u64, usize) {
+    (state.index(), due(state, now).count())
+}
+
+/// The next step in the removal of one stack; empty if none is due.
 pub fn sweep(state: &State, reports: &VolumeReports, now: Timestamp) -> Admitted {
-    let is_due = |own: &&Transient| own.ending.is_some() || own.expiry().is_some_and(|(_, at)| at <= now);
-    let due = state.transients().filter(|_| !state.is_drill()).filter(is_due);
-    due.map(|own| step(state, reports, own))
+    due(state, now)
+        .map(|own| step(state, reports, own))
         .find(|step| !step.txn.is_empty())
         .unwrap_or_default()
 }
