@@ -186,7 +186,8 @@ pub(crate) async fn run(
     }
     let is_part = !keys.is_empty() || (has_profile && !staying.is_empty());
     let only_stops = !project.may_deploy && is_part && !args.volumes && !args.purge.purge;
-    let leaves_nothing = args.volumes && is_last && keys.is_empty();
+    let ends_stack =
+        args.volumes && is_last && keys.is_empty() && Box::pin(expiry::will_expire(client, name)).await?;
     if args.dry_run {
         let verb = if only_stops { "stop" } else { "remove" };
         for service in names(&removed) {
@@ -198,7 +199,7 @@ pub(crate) async fn run(
         for volume in stack::preview_volumes(client, name, volumes.as_ref(), &Terminal::default()).await? {
             render::line(format!("Would remove volume {volume}"));
         }
-        if leaves_nothing && Box::pin(expiry::will_expire(client, name)).await {
+        if ends_stack {
             render::line(format!(
                 "Would end stack {name}, with all volumes that it has made"
             ));
@@ -228,7 +229,7 @@ pub(crate) async fn run(
         }
         let finished = finish(client, name, &removed, volumes).await;
         // The end comes last, because it takes the role in a child with it.
-        if leaves_nothing && Box::pin(expiry::will_expire(client, name)).await {
+        if ends_stack {
             Box::pin(end_early(client, name)).await?;
         }
         finished?;

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use model::object::{Transient, TransientLife};
 use model::units::parse_duration;
 use proto::control::{ClaimStackRequest, ListFollowsRequest};
+use tonic::Code;
 
 use crate::client::{Client, Fail};
 use crate::render;
@@ -60,11 +61,14 @@ pub(crate) async fn birth_of(client: &Client, stack: &str) -> u64 {
         .map_or(0, |own| own.birth)
 }
 
-/// Whether a stack has a deadline, and has not ended. False without an answer, as from an older manager.
-pub(crate) async fn will_expire(client: &Client, stack: &str) -> bool {
-    let all = transients(client).await.unwrap_or_default();
-    all.iter()
-        .any(|own| own.name == stack && own.expiry().is_some() && own.ending.is_none())
+/// Whether a stack has a deadline, and has not ended. An older manager knows no deadlines.
+pub(crate) async fn will_expire(client: &Client, stack: &str) -> Result<bool, Fail> {
+    let all = match client.follows().list_follows(ListFollowsRequest::default()).await {
+        Err(status) if matches!(status.code(), Code::FailedPrecondition | Code::Unimplemented) => Vec::new(),
+        reply => reply?.into_inner().transients,
+    };
+    let mut all = all.into_iter().map(Transient::from);
+    Ok(all.any(|own| own.name == stack && own.expiry().is_some() && own.ending.is_none()))
 }
 
 /// Waits until the next deploy can claim the name of an ended stack, or warns.
