@@ -13,12 +13,13 @@ use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, Server
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::sync::oneshot;
 use tokio_rustls::TlsConnector;
 use tonic::transport::{Channel, Endpoint};
 
 use crate::any_stream::AnyConnector;
+use crate::handshake_line::{self, PATIENT};
 use crate::identity::{self, Keychain, NAME_MANAGER};
 
 /// Maximum size of a message in both directions, in bytes. A message with one large object, for example a config of 1
@@ -173,15 +174,22 @@ pub(crate) async fn dial(
     name: String,
     config: Arc<ClientConfig>,
 ) -> Result<Stream, RemoteError> {
+    handshake(open_tcp(address).await?, address, name, config).await
+}
+
+/// Opens a TCP connection to another node.
+///
+/// # Errors
+/// [`RemoteError::Unreachable`].
+pub async fn open_tcp(address: &str) -> Result<tokio::net::TcpStream, RemoteError> {
     let unreachable = |source| RemoteError::Unreachable {
         address: address.to_owned(),
         source,
     };
-    let stream = tokio::time::timeout(CONNECT_TIMEOUT, resolver::connect(address))
+    tokio::time::timeout(CONNECT_TIMEOUT, resolver::connect(address))
         .await
         .map_err(|_| unreachable(late()))?
-        .map_err(unreachable)?;
-    handshake(stream, address, name, config).await
+        .map_err(unreachable)
 }
 
 fn late() -> io::Error {
@@ -396,6 +404,45 @@ pub async fn connect_node_over(
 ) -> Result<Channel, RemoteError> {
     let identity = keychain.identity().ok_or(RemoteError::NoIdentity)?;
     let stream = handshake(stream, address, expect.name(), identity.client.clone()).await?;
+    open_channel(stream, address, TrafficKind::Calls).await
+}
+
+/// Like [`connect_node_over`], for one of thousands of callers. It lets other callers pass, and waits for its turn while the other
+/// node shows signs of life.
+///
+/// # Errors
+/// As [`connect_node`].
+pub async fn connect_in_line(
+    keychain: &Keychain,
+    stream: tokio::net::TcpStream,
+    address: &str,
+    expect: Expect,
+) -> Result<Channel, RemoteError> {
+    let identity = keychain.identity().ok_or(RemoteError::NoIdentity)?;
+    let mut config = ClientConfig::clone(&identity.client);
+    config.alpn_protocols.push(PATIENT.to_vec());
+    let _ = stream.set_nodelay(true);
+    let tls = |source| RemoteError::Tls {
+        address: address.to_owned(),
+        source,
+    };
+    let unreachable = |source| RemoteError::Unreachable {
+        address: address.to_owned(),
+        source,
+    };
+    let name = ServerName::try_from(expect.name()).map_err(|e| tls(io::Error::other(e)))?;
+    // TLS must not read the signs of life, so it gets the connection only after them.
+    let mut hello = Vec::<u8>::new();
+    let mut rest = TlsConnector::from(Arc::new(config)).connect_with(name, stream, |session| {
+        // A vector takes all bytes.
+        let _ = session.write_tls(&mut hello);
+    });
+    if let Some(stream) = rest.get_mut() {
+        stream.write_all(&hello).await.map_err(unreachable)?;
+        (handshake_line::wait_for_answer(stream, CONNECT_TIMEOUT).await).map_err(unreachable)?;
+    }
+    let finished = tokio::time::timeout(CONNECT_TIMEOUT, rest).await;
+    let stream = finished.map_err(|_| tls(late()))?.map_err(tls)?;
     open_channel(stream, address, TrafficKind::Calls).await
 }
 

@@ -9,6 +9,7 @@ pub mod channel;
 pub mod codec;
 pub mod convert;
 pub mod forwarded_port;
+mod handshake_line;
 pub mod identity;
 pub mod listener;
 pub mod own_address;

@@ -12,20 +12,20 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{Semaphore, mpsc};
-use tokio_rustls::TlsAcceptor;
+use tokio::sync::mpsc;
+use tokio::time::timeout;
+use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::server::TlsStream;
 use tonic::transport::Server;
 use tonic::transport::server::Connected;
 
 use crate::authz::Caller;
 use crate::channel::WIDE_WINDOW;
-use crate::identity::{Keychain, Subject};
+use crate::handshake_line::{HandshakeLine, PATIENT};
+use crate::identity::{Identity, Keychain, Subject};
 
-/// Time limit for a TLS handshake.
+/// Time limit for each of the two messages of a caller in a TLS handshake.
 const HANDSHAKE_LIMIT: Duration = Duration::from_secs(5);
-/// Maximum number of TLS handshakes at the same time. Each handshake needs about a millisecond of CPU time.
-const HANDSHAKES_MAX: usize = 256;
 /// Maximum number of connections without a certificate from one IP address. This is enough for hosts that join the
 /// cluster, but too few to overload this node.
 const STRANGERS_MAX: usize = 64;
@@ -82,6 +82,13 @@ pub struct Accepted {
     _slots: Vec<ConnectionSlot>,
 }
 
+impl Accepted {
+    /// The address of this host to which the caller has connected.
+    pub fn local_address(&self) -> Option<SocketAddr> {
+        self.stream.get_ref().0.local_addr().ok()
+    }
+}
+
 /// The number of connections of each IP address.
 pub type ConnectionCounts = Arc<Mutex<BTreeMap<IpAddr, usize>>>;
 
@@ -122,9 +129,17 @@ impl Drop for ConnectionSlot {
 /// Accepts connections from other nodes, and sends them to the returned receiver after the TLS handshake. Stops when
 /// the receiver is dropped.
 pub fn accept(listener: TcpListener, keychain: Keychain) -> mpsc::Receiver<io::Result<Accepted>> {
+    accept_as(listener, move |_| keychain.identity())
+}
+
+/// Like [`accept`], with an identity that depends on the connection.
+pub fn accept_as(
+    listener: TcpListener,
+    identity_for: impl Fn(&TcpStream) -> Option<Arc<Identity>> + Send + 'static,
+) -> mpsc::Receiver<io::Result<Accepted>> {
     let (ready, queue) = mpsc::channel(QUEUED);
     tokio::spawn(async move {
-        let handshakes = Arc::new(Semaphore::new(HANDSHAKES_MAX));
+        let line = Arc::new(HandshakeLine::new());
         let strangers = Arc::default();
         let everyone = Arc::default();
         loop {
@@ -147,17 +162,12 @@ pub fn accept(listener: TcpListener, keychain: Keychain) -> mpsc::Receiver<io::R
             let Some(stranger) = ConnectionSlot::take(&strangers, address.ip(), STRANGERS_MAX) else {
                 continue;
             };
-            let Some(identity) = keychain.identity() else {
+            let Some(identity) = identity_for(&stream) else {
                 continue;
             };
-            let (handshakes, ready) = (handshakes.clone(), ready.clone());
+            let (line, ready) = (line.clone(), ready.clone());
             tokio::spawn(async move {
-                let Ok(_permit) = handshakes.acquire().await else {
-                    return;
-                };
-                let _ = stream.set_nodelay(true);
-                let handshake = TlsAcceptor::from(identity.server.clone()).accept(stream);
-                let Ok(Ok(stream)) = tokio::time::timeout(HANDSHAKE_LIMIT, handshake).await else {
+                let Some(stream) = handshake(stream, &identity, &line).await else {
                     return;
                 };
                 let Some(caller) = caller(&stream, &identity.subject) else {
@@ -178,6 +188,17 @@ pub fn accept(listener: TcpListener, keychain: Keychain) -> mpsc::Receiver<io::R
         }
     });
     queue
+}
+
+/// Answers the TLS handshake of a caller when it has its turn. A caller that sends nothing takes no turn.
+async fn handshake(stream: TcpStream, own: &Identity, line: &HandshakeLine) -> Option<TlsStream<TcpStream>> {
+    let _ = stream.set_nodelay(true);
+    let hello = LazyConfigAcceptor::new(rustls::server::Acceptor::default(), stream);
+    let mut begun = timeout(HANDSHAKE_LIMIT, hello).await.ok()?.ok()?;
+    let is_patient = (begun.client_hello().alpn()).is_some_and(|mut names| names.any(|name| name == PATIENT));
+    let turn = line.wait(&mut begun.io, is_patient).await?;
+    let rest = Box::pin(begun.into_stream(own.server.clone()));
+    timeout(HANDSHAKE_LIMIT, turn.run(rest)).await.ok()?.ok()
 }
 
 /// Identifies the caller by its certificate. Returns none if the certificate is invalid or belongs to another cluster.
