@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use model::Timestamp;
 use model::object::{CheckStanding, QuotedText};
-use model::spec::Healthcheck;
+use model::spec::{Healthcheck, NetProbe};
 
 /// Result of the health check of a running container.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -83,6 +83,13 @@ pub fn excuse(standing: &mut CheckStanding, health: Health, lacks_program: bool)
 
 /// Tolerance for comparing timestamps, which are rounded to milliseconds.
 const ROUNDING: Duration = Duration::from_millis(1);
+/// Shortest pause before an extra probe. A small server listens within this time.
+const EXTRA_PAUSE_MIN: Duration = Duration::from_millis(5);
+
+/// The pause before the next extra probe, when the check has `waited` so long for its first regular one.
+pub fn extra_pause(waited: Duration) -> Duration {
+    (waited / 2).max(EXTRA_PAUSE_MIN)
+}
 
 /// Counts the failed probes of one container, and decides whether the container is healthy.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -96,6 +103,8 @@ pub struct ProbeCounter {
     successes: u32,
     /// Whether the check has ever passed, which ends the start period.
     has_passed: bool,
+    /// Whether this is a startup or readiness check without any result.
+    is_eager: bool,
     /// The present health of the container.
     pub health: Health,
 }
@@ -118,7 +127,10 @@ impl ProbeCounter {
     /// Begins to count the probes of a startup check.
     pub fn for_startup(check: Healthcheck, started: Timestamp) -> Self {
         let s = Duration::from_secs;
-        Self::with(check, started, [s(30), s(30), s(1)])
+        Self {
+            is_eager: true,
+            ..Self::with(check, started, [s(30), s(30), s(1)])
+        }
     }
 
     /// Begins to count the probes of a readiness check. Until the first success, probes are frequent and failures do
@@ -127,6 +139,7 @@ impl ProbeCounter {
         let s = Duration::from_secs;
         let mut counter = Self::with(check, started, [s(5), s(5), s(1)]);
         counter.check.start_period = Duration::MAX;
+        counter.is_eager = true;
         counter
     }
 
@@ -151,6 +164,7 @@ impl ProbeCounter {
             failures: 0,
             successes: 0,
             has_passed: false,
+            is_eager: false,
             health: Health::Starting,
         }
     }
@@ -189,8 +203,16 @@ impl ProbeCounter {
         }
     }
 
+    /// The probe that may be tried during the pause that begins at `now`. Only its success counts. A command costs a process, and
+    /// the success of a health check ends its start period, so neither has extra probes.
+    pub fn extra_probe(&self, now: Timestamp) -> Option<&NetProbe> {
+        let is_due = self.is_eager && !self.has_passed && now.since(self.started) >= self.check.delay;
+        self.check.net.as_ref().filter(|_| is_due)
+    }
+
     /// Adds the result of a probe that ended at `now`.
     pub fn observe(&mut self, success: bool, now: Timestamp) {
+        self.is_eager = false;
         if success {
             self.failures = 0;
             self.successes = self.successes.saturating_add(1);
@@ -321,6 +343,35 @@ mod tests {
             let now = Timestamp(at * 1000);
             c.observe(success, now);
             assert_eq!((c.health, c.pause(now)), (want, pause), "at {at} s");
+        }
+    }
+
+    #[test]
+    fn extra_probes_come_only_between_the_delay_and_the_first_result() {
+        let check = Healthcheck {
+            net: Some(NetProbe::Tcp { port: 80 }),
+            delay: Duration::from_secs(1),
+            successes: 2,
+            ..Healthcheck::default()
+        };
+        let (start, now) = (Timestamp(0), Timestamp(1_000));
+        let ready = ProbeCounter::for_readiness(check.clone(), start);
+        assert_eq!(ready.extra_probe(Timestamp(999)), None);
+        let after = |success| {
+            let mut counter = ready.clone();
+            counter.observe(success, now);
+            counter
+        };
+        for (counter, wanted) in [
+            (ready.clone(), true),
+            (ProbeCounter::for_startup(check.clone(), start), true),
+            (after(true), false),
+            (after(false), false),
+            (ready.clone().already_healthy(), false),
+            (ProbeCounter::new(check, start), false),
+            (ProbeCounter::for_readiness(Healthcheck::default(), start), false),
+        ] {
+            assert_eq!(counter.extra_probe(now).is_some(), wanted, "{counter:?}");
         }
     }
 

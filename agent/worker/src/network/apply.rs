@@ -426,10 +426,14 @@ impl TaskNetwork {
         self.plane.is_connected(addresses.collect()).await
     }
 
+    /// Whether a task uses the network namespace of the host.
+    pub(crate) fn is_in_host_network(&self, task: TaskId) -> bool {
+        self.inputs.lock().host_network.contains(&task)
+    }
+
     /// Opens a TCP connection from the network namespace of a task.
     pub(crate) async fn dial(&self, task: TaskId, address: SocketAddr) -> std::io::Result<TcpStream> {
-        let is_in_host_network = self.inputs.lock().host_network.contains(&task);
-        if is_in_host_network {
+        if self.is_in_host_network(task) {
             return TcpStream::connect((Ipv4Addr::LOCALHOST, address.port())).await;
         }
         self.plane.dial(&task.to_string(), address).await

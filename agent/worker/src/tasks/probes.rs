@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use agent_core::grpc_probe;
-use agent_core::health::{Health, OUTPUT_MAX, ProbeCounter};
+use agent_core::health::{Health, OUTPUT_MAX, ProbeCounter, extra_pause};
 use agent_core::http_probe::{HttpReply, read_reply, request};
 use agent_core::variables::expand_words;
 use image::ImageConfig;
@@ -221,8 +221,19 @@ async fn run(
     // A probe that times out says nothing new about its program. A program that has once passed was in the image.
     let (mut lacks_program, mut has_passed) = (false, false);
     loop {
-        tokio::time::sleep(counter.pause(boottime())).await;
-        let (limit, started_ms, began) = (counter.timeout(), now().0, boottime());
+        let (limit, at) = (counter.timeout(), boottime());
+        let pause = counter.pause(at);
+        let has_answered = match counter.extra_probe(at) {
+            // A port of the host may belong to the predecessor, and the new program needs time to fail at it.
+            Some(probe) if !context.network.is_in_host_network(target.task) => {
+                passes_within(pause, limit, || ask(context, target, probe)).await
+            }
+            Some(_) | None => {
+                tokio::time::sleep(pause).await;
+                false
+            }
+        };
+        let (started_ms, began) = (now().0, boottime());
         let check = counter.check();
         let asked = match &check.net {
             None => execute(context, &target.container, &check.test, limit)
@@ -233,6 +244,7 @@ async fn run(
                     let said = QuotedText::new("", said);
                     if code == 0 { Ok(said) } else { Err(said) }
                 }),
+            Some(_) if has_answered => Some(Ok(QuotedText::default())),
             // Dropping a slow probe also ends its connection.
             Some(probe) => tokio::time::timeout(limit, ask(context, target, probe))
                 .await
@@ -271,6 +283,24 @@ async fn run(
         };
         verdict.send_replace(result);
     }
+}
+
+/// Sends extra probes, each with the time `limit`, until one succeeds or `pause` is over. So the regular probe is never late.
+async fn passes_within<F: Future<Output = Result<QuotedText, QuotedText>>>(
+    pause: Duration,
+    limit: Duration,
+    probe: impl Fn() -> F,
+) -> bool {
+    let began = tokio::time::Instant::now();
+    let passed = async {
+        loop {
+            tokio::time::sleep(extra_pause(began.elapsed())).await;
+            if let Ok(Ok(_)) = tokio::time::timeout(limit, probe()).await {
+                return;
+            }
+        }
+    };
+    tokio::time::timeout(pause, passed).await.is_ok()
 }
 
 /// Sends one probe through the network. Returns its output, or as an error why it failed.
@@ -495,6 +525,27 @@ mod tests {
             closed,
             Err("the container closed the connection without an answer".into())
         );
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn extra_probes_are_few_and_end_with_a_success_or_the_pause() {
+        let ms = Duration::from_millis;
+        for (name, failures, takes, limit, wanted, most) in [
+            ("ready", 0, 0, 50, true, 1),
+            ("ready soon", 3, 0, 50, true, 4),
+            ("never ready", 99, 0, 50, false, 9),
+            ("slower than its timeout", 0, 60, 50, false, 3),
+            ("slower than the pause", 0, 300, 500, false, 1),
+        ] {
+            let sent = &std::cell::Cell::new(0);
+            let probe = || async move {
+                let passes = sent.replace(sent.get() + 1) >= failures;
+                tokio::time::sleep(ms(takes)).await;
+                passes.then(QuotedText::default).ok_or_else(QuotedText::default)
+            };
+            assert_eq!(passes_within(ms(200), ms(limit), probe).await, wanted, "{name}");
+            assert!((1..=most).contains(&sent.get()), "{name}: {sent:?}");
+        }
     }
 
     #[tokio::test]
