@@ -2,6 +2,7 @@
 
 mod address;
 mod announcements;
+mod assignments;
 mod certificate;
 mod farewell;
 mod heartbeat;
@@ -14,8 +15,8 @@ use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
 
-use agent_core::assignments::AssignmentFrames;
 use agent_core::session_timing::{self, PAUSE_FIRST, hint_pause, next_pause};
+use futures::StreamExt;
 use model::assignment::AssignmentSet;
 use model::object::{NodeDescription, NodeRole};
 use model::{NodeId, Timestamp};
@@ -45,6 +46,8 @@ pub(crate) use announcements::AnnouncedLeader;
 pub(crate) use farewell::say_farewell;
 pub(crate) use usage::UsageMeter;
 
+/// Maximum number of frames of assignments that are applied together.
+const FRAMES_AT_ONCE: usize = 32;
 /// Maximum size of one message with assignments from a manager, in bytes.
 const FRAME_MAX: usize = 8 << 20;
 /// Maximum size of a message of the session, in bytes. It has all duties of the node for volumes.
@@ -474,32 +477,25 @@ async fn take_assignments(
 ) -> SessionEnd {
     let request = parts.request(manager.session);
     let mut stream = match manager.client.assignments(request).await {
-        Ok(reply) => reply.into_inner(),
+        Ok(reply) => reply.into_inner().ready_chunks(FRAMES_AT_ONCE),
         Err(status) => return status.into(),
     };
-    let mut set = AssignmentSet::default();
-    let mut frames = AssignmentFrames::default();
-    loop {
-        let message = match stream.message().await {
-            Ok(Some(message)) => message,
-            Ok(None) => return "the manager closed the stream of assignments".into(),
-            Err(status) => return status.into(),
-        };
-        let (full, more, number) = (message.full, message.more, message.acknowledge);
-        let frame = match parts.read(message) {
-            Ok(frame) => frame,
-            Err(error) => return format!("cannot read the assignments of the manager: {error}").into(),
-        };
-        if let Some(next) = frames.take(&set, frame, full, more) {
-            set = next;
+    let mut received = assignments::ReceivedAssignments::default();
+    while let Some(messages) = stream.next().await {
+        let end = received.add(parts, messages);
+        if let Some((set, number)) = received.take_news() {
             crash::point("agent.before_assign");
-            let is_applied = tasks.assign(&set).await;
-            canaries.send_replace(traffic::canaries_in(&set));
+            let is_applied = tasks.assign(set).await;
+            canaries.send_replace(traffic::canaries_in(set));
             if is_applied && number != 0 {
                 applied.send_replace(number);
             }
         }
+        if let Some(end) = end {
+            return end;
+        }
     }
+    "the manager closed the stream of assignments".into()
 }
 
 /// Reports to the manager which assignments are in effect in the kernel. If a report fails, the manager continues
