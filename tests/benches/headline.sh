@@ -5,20 +5,29 @@
 #   bash tests/benches/headline.sh rswarm nomad docker render-peers      measures the headline, and rewrites only its tables and chart
 #   bash tests/benches/headline.sh pods kubernetes render-pods           the same beside Kubernetes
 #   bash tests/benches/headline.sh ingress render-ingress                the same for the routes
+#   BASE=OLD RSWARM=NEW bash tests/benches/headline.sh PART...           compares two programs in alternating pairs, and rewrites nothing
 #
 # Each part keeps its results in target/bench/headline/PART.json. A figure that a part did not deliver is shown as not measured.
 #   RSWARM=PATH   measures this program in each part that has a daemon; `rswarm` and `pods` then build nothing
 #   NOMAD=PATH    names Nomad, if it is not on the PATH
 #   CNI=FOLDER    names the CNI plugins for Kubernetes, if they are not in /usr/lib/cni
-#   LONG=1        gives the comparisons more rounds
+#   ROUNDS=3      is the number of rounds of each system, each on new hosts
+#   PAIRS=5       is the number of pairs with BASE
+#   OPTIONS=WORDS replaces the options of a bench of cargo, or names measures of three_hosts.sh
+#   PROFILE=bench is the profile of cargo
 set -uo pipefail
 export LC_ALL=C.UTF-8
 # Paths of the caller must survive the change of the folder.
-for variable in RSWARM NOMAD CNI; do
+for variable in RSWARM BASE NOMAD CNI; do
     [[ ${!variable:-} != */* ]] || export "$variable=$(realpath -m -- "${!variable}")"
 done
 cd "$(dirname "$0")/../.." || exit
 results=target/bench/headline
+# Such runs must not replace the results for the tables.
+[ -z "${OPTIONS:-}" ] || results=target/bench/options
+[ -z "${BASE:-}" ] || results=target/bench/pairs
+read -ra options <<<"${OPTIONS:-}"
+cargo_bench=(cargo bench --workspace --exclude simulator --profile "${PROFILE:-bench}")
 
 SYSTEMS=(rswarm nomad docker)
 # rswarm and Kubernetes with the same manifests.
@@ -37,13 +46,15 @@ declare -A BENCHES=(
     [agents]="cluster --only large --agents 1000,2500,5000 --replicas 100"
     [failover]="cluster --only failover"
     [ingress]="ingress"
+    [pgbench]="volume pgbench"
 )
 OWN_PARTS=(starts runtime engine pull writes network silent scheduler nodes agents failover)
 PARTS=("${SYSTEMS[@]}" "${ONE_NODE[@]}" "${OWN_PARTS[@]}" ingress)
-STEPS=(build "${PARTS[@]}" render render-peers render-pods render-ingress goals)
-# Seconds after which a part is ended.
-LIMIT=900
-[ -z "${LONG:-}" ] || LIMIT=3600
+# These run the program in RSWARM. No table has the figures of `pgbench`, so it runs only by name.
+WITH_DAEMON=(rswarm pods starts engine pull writes network silent agents failover ingress pgbench)
+STEPS=(build "${PARTS[@]}" pgbench render render-peers render-pods render-ingress goals)
+# Seconds after which a bench, or a round of a system, is ended.
+LIMIT=1800
 
 fail() {
     echo "headline.sh: $*" >&2
@@ -60,7 +71,7 @@ need() {
 build() {
     local names
     mapfile -t names < <(printf -- '--bench=%s\n' "${BENCHES[@]%% *}" | sort -u)
-    built=$(cargo bench --workspace --exclude simulator --no-run --message-format=json-render-diagnostics "${names[@]}" |
+    built=$("${cargo_bench[@]}" --no-run --message-format=json-render-diagnostics "${names[@]}" |
         jq -r 'select(.target.name == "rswarm" and .target.kind == ["bin"]) | .executable // empty') && [ -n "$built" ]
 }
 
@@ -72,9 +83,9 @@ machine() {
         "$(awk '/^MemTotal/ { printf "%.0f", $2 / 2 ^ 20 }' /proc/meminfo)" "$(uname -r | grep -oE '^[0-9]+\.[0-9]+')" "$cgroups"
 }
 
-# Runs a command within the time limit. Its output goes to a file: FILE COMMAND...
+# Runs a command within the time limit. Its output is added to a file: FILE COMMAND...
 limited() {
-    timeout --kill-after 30 "$LIMIT" "${@:2}" >"$1" &
+    timeout --kill-after 30 "$LIMIT" "${@:2}" >>"$1" &
     running=$!
     wait "$running"
 }
@@ -87,23 +98,27 @@ interrupted() {
 
 # Runs a part of a comparison: PART OUTPUT.
 run_system() {
-    local program=${RSWARM:-} system=${1/pods/rswarm} script=three_hosts
+    local program=${RSWARM:-} system=${1/pods/rswarm} script=three_hosts round status=0
     [[ " ${ONE_NODE[*]} " != *" $1 "* ]] || script=one_node
     if [ "$system" = rswarm ] && [ -z "$program" ]; then
         [ -n "${built:-}" ] || build || return
         program=$built
     fi
-    limited "$2" env RSWARM="$program" bash "tests/benches/$script.sh" "$system"
+    for ((round = 0; round < ${ROUNDS:-3}; round++)); do
+        limited "$2" env RSWARM="$program" bash "tests/benches/$script.sh" "$system" "${options[@]}" || status=1
+    done
+    return "$status"
 }
 
 # Runs a bench of cargo, whose figures are one JSON object in a line: PART OUTPUT.
 run_bench() {
     local words status
     read -ra words <<<"${BENCHES[$1]}"
-    [ -n "${built:-}" ] || cargo bench --workspace --exclude simulator --no-run --bench "${words[0]}" || return
+    [ ${#options[@]} = 0 ] || words=("${words[0]}" "${options[@]}")
+    [ -n "${built:-}" ] || "${cargo_bench[@]}" --no-run --bench "${words[0]}" || return
     # This bench writes its figures into a file.
     rm -f target/bench/runtime.json
-    limited "$2" cargo bench --workspace --exclude simulator --quiet --bench "${words[0]}" -- "${words[@]:1}"
+    limited "$2" "${cargo_bench[@]}" --quiet --bench "${words[0]}" -- "${words[@]:1}"
     status=$?
     [ ! -e target/bench/runtime.json ] || cat target/bench/runtime.json >>"$2"
     cat "$2" >&2
@@ -132,6 +147,21 @@ measure() {
         <"$output" >"$results/$part.json" || status=1
     echo "== $part: $([ "$status" = 0 ] && echo ended || echo failed) after $((SECONDS - began)) s" >&2
     return "$status"
+}
+
+# Runs a part with BASE and with RSWARM, and prints their ratios. The order alternates, so a machine that slows down favours neither.
+compare() {
+    local part=$1 programs=("$BASE" "$RSWARM") pairs=$results/$1-pairs.json pair side sides=() status=0
+    : >"$pairs"
+    for ((pair = 0; pair < ${PAIRS:-5}; pair++)); do
+        for side in $((pair % 2)) $((1 - pair % 2)); do
+            echo "== pair $((pair + 1)): ${programs[side]}" >&2
+            RSWARM=${programs[side]} ROUNDS=1 IDLE=${IDLE:-2} REST=${REST:-1} measure "$part" || status=1
+            sides[side]=$(jq -c .figures "$results/$part.json")
+        done
+        echo "[${sides[0]:-null}, ${sides[1]:-null}]" >>"$pairs"
+    done
+    jq -rs -L tests/benches/report 'include "pairs"; pairs' "$pairs" && return "$status"
 }
 
 # Prints the result of a function of tests/benches/report/, which gets the results of some parts: FILE FUNCTION PART...
@@ -187,9 +217,15 @@ render_ingress() {
 
 [ $# != 0 ] || set -- build "${PARTS[@]}" render goals
 need jq:jq
+[[ ${ROUNDS:-3}/${PAIRS:-5} =~ ^[1-9][0-9]*/[1-9][0-9]*$ ]] || fail "ROUNDS and PAIRS must be numbers above 0"
+action=measure
+if [ -n "${BASE:-}" ]; then
+    [[ -x $BASE && -x ${RSWARM:-} ]] || fail "BASE and RSWARM must be the paths of two programs"
+    action=compare STEPS=("${WITH_DAEMON[@]}")
+fi
 for step in "$@"; do
-    [[ " ${STEPS[*]} " = *" $step "* ]] || fail "there is no step $step: choose from ${STEPS[*]}"
-    [[ " ${PARTS[*]} " = *" $step "* ]] || continue
+    [[ " ${STEPS[*]} " = *" $step "* ]] || fail "there is no step $step${BASE:+ for two programs}: choose from ${STEPS[*]}"
+    [[ " ${PARTS[*]} ${WITH_DAEMON[*]} " = *" $step "* ]] || continue
     [ "$EUID" = 0 ] || fail "the part $step needs root"
     need /bin/busybox:busybox-static ip:iproute2 curl:curl pgrep:procps
 done
@@ -202,7 +238,7 @@ for step in "$@"; do
     render) { render_peers && render_pods && render_own && render_ingress; } || failed+=(render) ;;
     render-*) "${step/-/_}" || failed+=("$step") ;;
     goals) report goals goals "${PARTS[@]}" || failed+=(goals) ;;
-    *) measure "$step" || failed+=("$step") ;;
+    *) "$action" "$step" || failed+=("$step") ;;
     esac
 done
 [ ${#failed[@]} = 0 ] || fail "these steps failed: ${failed[*]}"

@@ -1,4 +1,4 @@
-# Rounds, times and memory for three_hosts.sh and one_node.sh.
+# Times and memory for three_hosts.sh and one_node.sh.
 # shellcheck shell=bash disable=SC2154 # Both set `system`, `work` and `outsiders`.
 
 now_us() { echo "${EPOCHREALTIME/./}"; }
@@ -11,12 +11,6 @@ report() {
 
 # Reports the seconds between two times in microseconds.
 report_time() { report "$1" "$(printf '%d.%06d' $((($3 - $2) / 1000000)) $((($3 - $2) % 1000000)))"; }
-
-# Calls a function with the number of each round.
-rounds() {
-    local round end=$((SECONDS + ROUNDS_SECONDS))
-    for ((round = 1; round <= ROUNDS && SECONDS < end; round++)); do "$1" "$round"; done
-}
 
 # Prints the proportional set size of all processes of the orchestrator in KiB, without the programs of the tasks.
 memory_kib() {

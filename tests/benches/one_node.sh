@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Measures rswarm or Kubernetes with the same manifests, on one host that is a network namespace without a way out.
-# Prints the version, then a line "MEASURE VALUE" for each round. `headline.sh` collects them, and explains the variables.
+# Prints the version, then a line "MEASURE VALUE" for each figure. `headline.sh` runs it once for each round, and explains the variables.
 #   bash tests/benches/one_node.sh rswarm|kubernetes
 #
 # A file in systems/ drives each orchestrator. It defines:
@@ -9,7 +9,7 @@
 #   apply FILE       deploys manifests, and waits until the orchestrator calls all new pods ready
 #   delete FILE      removes their objects
 #   explain BEGAN    reports the stages of the last start, if the orchestrator records them
-# shellcheck disable=SC2317 # Measures and rounds are called by name.
+# shellcheck disable=SC2317 # Measures are called by name.
 set -uo pipefail
 export LC_ALL=C
 here=$(cd "$(dirname "$0")" && pwd)
@@ -25,14 +25,12 @@ NODE_PORT=30080
 # Clients of an update, and the requests of each in a second.
 CLIENTS=4
 RATE=25
-# No round begins after ROUNDS_SECONDS.
-ROUNDS=3
-ROUNDS_SECONDS=120
 # Seconds after which a wait fails.
 PATIENCE=240
 # Seconds between the start of the node and the look at its memory.
-IDLE=30
-[ -z "${LONG:-}" ] || ROUNDS=7 ROUNDS_SECONDS=600
+IDLE=${IDLE:-30}
+# Seconds before each deploy.
+REST=${REST:-5}
 work=$TMPDIR
 
 explain() { :; }
@@ -97,7 +95,7 @@ timed_apply() {
     local ticks
     manifests "${@:2}" >"$work/web.yaml"
     # The kernel and the orchestrator clear up after the last step in their own time.
-    sleep 5
+    sleep "$REST"
     ticks=$(cpu_ticks)
     began=$(now_us)
     apply "$work/web.yaml" >>"$work/log-client" 2>&1
@@ -106,7 +104,7 @@ timed_apply() {
     servers_are "$PODS" "$2" || { echo "$system calls $PODS pods ready, but another number of servers runs" >&2; return 1; }
 }
 
-one_round() {
+measure_plain() {
     local began
     timed_apply ready_50 old
     explain "$began"
@@ -121,7 +119,7 @@ remove_pods() {
 }
 
 # An update while clients send requests, each in a new connection. They go on until the last old pod has ended.
-serving_round() {
+measure_serving() {
     local began url client clients=()
     url=http://$(address 1):$NODE_PORT/etc/hosts
     timed_apply serving_ready_50 old serving
@@ -147,8 +145,8 @@ measure() {
     start_node
     sleep "$IDLE"
     report idle_memory "$(mib_each "$(memory_kib)" 1)"
-    rounds one_round
-    rounds serving_round
+    measure_plain
+    measure_serving
 }
 
 found=$(version) || { echo "$system is not installed: not measured" >&2; exit 0; }

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Measures one orchestrator on three hosts that are network namespaces without a way out. Each host is a manager and runs tasks.
-# Prints the version, then a line "MEASURE VALUE" for each round. `headline.sh` collects them, and explains the variables.
+# Prints the version, then a line "MEASURE VALUE" for each figure. `headline.sh` runs it once for each round, and explains the variables.
 #   bash tests/benches/three_hosts.sh rswarm|nomad|docker [MEASURE...]
 #
 # A file in systems/ drives each orchestrator. It defines:
@@ -12,7 +12,7 @@
 #   write HOST NAME                  stores a small object in the cluster
 #   create NAME TASKS MARK [unwatched], scale NAME TASKS, update NAME MARK, remove NAME     change a service without waiting
 #   is_settled NAME                  succeeds if the orchestrator knows that all tasks run
-# shellcheck disable=SC2317 # Measures and rounds are called by name.
+# shellcheck disable=SC2317 # Measures are called by name.
 set -uo pipefail
 export LC_ALL=C
 here=$(cd "$(dirname "$0")" && pwd)
@@ -24,12 +24,8 @@ shift 2
 
 MEASURES=(idle_memory scale_51 update_10 update_20 host_lost leader_cut_off leader_killed)
 HOSTS=(1 2 3)
-# A measure has this many rounds, but begins none after ROUNDS_SECONDS. So a slow system gets fewer rounds.
-ROUNDS=5
-ROUNDS_SECONDS=10
 # Seconds after which a wait fails. Nomad's update with default settings takes about half of it.
 PATIENCE=240
-[ -z "${LONG:-}" ] || ROUNDS_SECONDS=120
 work=$TMPDIR
 
 # shellcheck source=tests/benches/hosts.sh
@@ -67,21 +63,16 @@ measure_idle_memory() {
 }
 
 measure_scale_51() {
-    create scale_51 0 1001
-    rounds scale_round
-    remove scale_51
-}
-scale_round() {
     local began before
+    create scale_51 0 1001
     sleep 1
     before=$(memory_kib)
     began=$(now_us)
     scale scale_51 51
     report_last_start scale_51 "$began" 51 1001
     await is_settled scale_51
-    # Later rounds use memory that the daemons have kept from the first.
-    [ "$1" != 1 ] || report task_memory "$(mib_each $(($(memory_kib) - before)) 51)"
-    scale scale_51 0
+    report task_memory "$(mib_each $(($(memory_kib) - before)) 51)"
+    remove scale_51
     await none 1001
     # The kernel frees the namespaces of the old tasks in its own time.
     sleep 1
@@ -92,26 +83,21 @@ measure_update_20() { updates update_20 20 3000 1 unwatched; }
 
 # MEASURE TASKS FIRST_MARK REST [unwatched]. An update begins when the tasks have run for REST seconds, and nothing watches them.
 updates() {
-    local measure=$1 tasks=$2 mark=$3 rest=$4
+    local measure=$1 tasks=$2 mark=$3 rest=$4 began
     create "$measure" "$tasks" "$mark" "${@:5}"
     await at_least "$tasks" "$mark"
-    rounds update_round
-    remove "$measure"
-    await none "$mark"
-}
-update_round() {
-    local began
     await is_settled "$measure"
     sleep "$rest.5"
     mark=$((mark + 1))
     began=$(now_us)
     update "$measure" "$mark"
     report_last_start "$measure" "$began" "$tasks" "$mark"
+    remove "$measure"
+    await none "$mark"
 }
 
-measure_host_lost() { rounds host_lost_round; }
-host_lost_round() {
-    local began lost mark=$((4000 + $1))
+measure_host_lost() {
+    local began lost mark=4001
     repair
     create host_lost 3 "$mark"
     await is_settled host_lost
@@ -124,10 +110,8 @@ host_lost_round() {
     await remove host_lost
 }
 
-measure_leader_cut_off() { rounds cut_off_round; }
-measure_leader_killed() { rounds killed_round; }
-cut_off_round() { lose_leader leader_cut_off cut_off; }
-killed_round() { lose_leader leader_killed kill_daemon; }
+measure_leader_cut_off() { lose_leader leader_cut_off cut_off; }
+measure_leader_killed() { lose_leader leader_killed kill_daemon; }
 
 # MEASURE FAULT. Writes overlap, so that one which waits for the old leader does not count as the time of the election.
 lose_leader() {
