@@ -220,13 +220,14 @@ pub fn wanted_network(
             .map(|t| &**t)
     };
     let mut near = TaskNames::of(set, here());
+    let index = ServiceIndex::of(set);
     for service in set.services.values() {
-        let called = add_service(&mut net, set, service, serving, &number);
+        let called = add_service(&mut net, (set, &index), service, serving, &number);
         near.add(service.id, &service.stack, &called);
-        let own = set
-            .tasks
-            .values()
-            .filter(|t| t.service == service.id && attached.contains(&t.id));
+        let own = index
+            .tasks(service.id)
+            .iter()
+            .filter(|t| attached.contains(&t.id));
         let earlier = earlier(service);
         for task in own {
             for port in &service.ports {
@@ -280,12 +281,17 @@ pub fn wanted_network(
 /// Lets each task ask the scopes of its stack before its networks, and the scope for visitors in place of a network that it visits.
 fn add_stack_names(net: &mut WantedNetwork, set: &AssignmentSet, own: StackNames<'_>) {
     // The name server would go on to the next network for a name without addresses, and might find another stack there.
-    let is_contested = |name: &String| {
-        net.network_names
+    let mut contested: BTreeMap<u32, Vec<(&String, &Vec<IpAddr>)>> = BTreeMap::new();
+    if !own.names.is_empty() {
+        let known = net
+            .names
             .keys()
-            .any(|n| net.names.contains_key(&(*n, name.clone())))
-    };
-    let contested = Vec::from_iter(own.names.iter().filter(|((_, name), _)| is_contested(name)));
+            .filter(|(n, _)| net.network_names.contains_key(n));
+        let taken: BTreeSet<&String> = known.map(|(_, name)| name).collect();
+        for ((scope, name), addresses) in own.names.iter().filter(|(key, _)| taken.contains(&key.1)) {
+            contested.entry(*scope).or_default().push((name, addresses));
+        }
+    }
     for (id, (networks, _)) in &mut net.dns_clients {
         let Some(service) = set.tasks.get(id).and_then(|t| set.services.get(&t.service)) else {
             continue;
@@ -308,7 +314,7 @@ fn add_stack_names(net: &mut WantedNetwork, set: &AssignmentSet, own: StackNames
             .collect();
         for scope in scopes.into_iter().rev() {
             networks.insert(0, scope);
-            for ((_, name), addresses) in contested.iter().copied().filter(|(key, _)| key.0 == scope) {
+            for (name, addresses) in contested.get(&scope).into_iter().flatten().copied() {
                 net.names_for_task.insert((*id, name.clone()), addresses.clone());
             }
         }
@@ -816,34 +822,54 @@ pub fn has_name_server(ports: impl IntoIterator<Item = (Protocol, u16)>) -> bool
 /// A task that receives connections: its ID, name and addresses.
 type ServingTask<'a> = (TaskId, String, &'a [(NetworkId, IpAddr)]);
 
-/// Whether `name` is the name or an alias of a service in a network.
-fn has_name(service: &ServiceEndpoints, network: NetworkId, name: &str) -> bool {
-    let there = service.networks.iter().find(|n| n.network == network);
-    let mut names = there
-        .into_iter()
-        .flat_map(|n| n.aliases.iter().chain(Some(&service.name)));
-    names.any(|known| known.eq_ignore_ascii_case(name))
+/// What each service looks up, so that none searches all tasks or all other services.
+#[derive(Default)]
+struct ServiceIndex<'a> {
+    tasks: BTreeMap<ServiceId, Vec<&'a Task>>,
+    /// The names and aliases of the services that still exist, in lower case. Empty unless a removed service has names.
+    live_names: BTreeSet<(NetworkId, String)>,
+}
+
+impl<'a> ServiceIndex<'a> {
+    fn of(set: &'a AssignmentSet) -> Self {
+        let mut index = Self::default();
+        for task in set.tasks.values() {
+            index.tasks.entry(task.service).or_default().push(task);
+        }
+        if set.services.values().any(|s| s.gone && !s.networks.is_empty()) {
+            for service in set.services.values().filter(|s| !s.gone) {
+                for network in &service.networks {
+                    for name in network.aliases.iter().chain(Some(&service.name)) {
+                        index
+                            .live_names
+                            .insert((network.network, name.to_ascii_lowercase()));
+                    }
+                }
+            }
+        }
+        index
+    }
+
+    /// The tasks of a service on this host.
+    fn tasks(&self, service: ServiceId) -> &[&'a Task] {
+        self.tasks.get(&service).map_or(&[][..], Vec::as_slice)
+    }
 }
 
 /// Adds the virtual addresses, DNS names and published ports of a service. Returns its DNS names.
 fn add_service(
     net: &mut WantedNetwork,
-    set: &AssignmentSet,
+    (set, index): (&AssignmentSet, &ServiceIndex<'_>),
     service: &ServiceEndpoints,
     serving: &BTreeSet<TaskId>,
     number: &dyn Fn(&NetworkId) -> u32,
 ) -> Vec<ServiceName> {
     let mut names = Vec::new();
     // This host knows its own tasks better than the manager does. The manager knows the tasks of other hosts better.
-    let own: Vec<&Task> = set
-        .tasks
-        .values()
-        .filter(|t| t.service == service.id && serving.contains(&t.id))
-        .map(|t| &**t)
-        .collect();
+    let own = index.tasks(service.id).iter().filter(|t| serving.contains(&t.id));
     let others = (service.backends.iter()).filter(|b| !set.tasks.contains_key(&b.task));
     let earlier = earlier(service);
-    let tasks: Vec<ServingTask<'_>> = (own.iter())
+    let tasks: Vec<ServingTask<'_>> = own
         .map(|t| (t.id, t.name(), t.addresses.as_slice()))
         .chain(others.map(|b| (b.task, b.name.clone(), b.addresses.as_slice())))
         .collect();
@@ -887,10 +913,8 @@ fn add_service(
         let called = network.aliases.iter().chain(Some(&service.name));
         let called: BTreeSet<String> = called.map(|name| name.to_ascii_lowercase()).collect();
         // A new service with the same name gets the name, while tasks that need the removed service are ending.
-        let is_another = |name: &String| {
-            let mut live = set.services.values().filter(|s| !s.gone);
-            service.gone && live.any(|s| has_name(s, network.network, name))
-        };
+        let is_another =
+            |name: &String| service.gone && index.live_names.contains(&(network.network, name.clone()));
         for name in called.into_iter().filter(|name| !is_another(name)) {
             for port in service.ports.iter().filter(|p| !p.name.is_empty()) {
                 let asked = format!("_{}._{}", port.name.to_ascii_lowercase(), port.protocol.as_str());

@@ -16,7 +16,7 @@ use model::{NetworkId, TaskId};
 const FIRST_SCOPE: u32 = 1 << 31;
 
 /// The tasks that ask a scope.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum ScopeClients {
     Members,
     Visitors,
@@ -51,8 +51,8 @@ pub(crate) fn has_hostnames(set: &AssignmentSet, service: &ServiceEndpoints, net
 /// The records of the scopes that have a task on this host.
 #[derive(Default)]
 pub(crate) struct StackNames<'a> {
-    /// The stack, the number of the network and the clients of each scope, in the order of their numbers.
-    scopes: Vec<(&'a str, u32, ScopeClients)>,
+    /// The stack, the number of the network and the clients of each scope → its number.
+    scopes: BTreeMap<(&'a str, u32, ScopeClients), u32>,
     /// Scope and name → addresses.
     pub(crate) names: BTreeMap<(u32, String), Vec<IpAddr>>,
     /// Scope and name, also that of a port → names and ports.
@@ -72,8 +72,12 @@ impl<'a> StackNames<'a> {
                 .values()
                 .filter_map(|task| set.services.get(&task.service))
         };
+        let stacks: BTreeSet<&str> = here().map(|own| own.stack.as_str()).collect();
+        let visitors: BTreeMap<_, _> = here()
+            .map(|own| (&own.access.discovery.reach, &own.access.discovery))
+            .collect();
         for service in set.services.values().filter(|s| !s.access.discovery.is_empty()) {
-            let has_members = here().any(|own| own.stack == service.stack);
+            let has_members = stacks.contains(service.stack.as_str());
             for network in &service.networks {
                 let known = set.networks.get(&network.network);
                 let Some(known) = known.filter(|_| visited(set, service, network.network).is_none()) else {
@@ -82,8 +86,9 @@ impl<'a> StackNames<'a> {
                 if has_members {
                     all.fill(set, serving, service, (network, known.vni), ScopeClients::Members);
                 }
-                if here()
-                    .any(|own| own.access.discovery.reached_through(&known.spec.name) == Some(&service.stack))
+                if visitors
+                    .values()
+                    .any(|own| own.reached_through(&known.spec.name) == Some(&service.stack))
                 {
                     all.fill(
                         set,
@@ -107,12 +112,11 @@ impl<'a> StackNames<'a> {
         (network, number): (&ServiceNetwork, u32),
         clients: ScopeClients,
     ) {
-        if self.scope(&service.stack, number, clients).is_none() {
-            self.scopes.push((&service.stack, number, clients));
-        }
-        let scope = self
-            .scope(&service.stack, number, clients)
-            .expect("the scope is in the list");
+        let next = FIRST_SCOPE + u32::try_from(self.scopes.len()).expect("a host has few scopes");
+        let scope = *self
+            .scopes
+            .entry((service.stack.as_str(), number, clients))
+            .or_insert(next);
         if !service.access.discovery.namespace.is_empty() {
             // This name tells the name server that it knows the whole domain.
             self.names.entry((scope, CLUSTER_DOMAIN.to_owned())).or_default();
@@ -133,8 +137,7 @@ impl<'a> StackNames<'a> {
 
     /// The number of a scope of a stack in a network, if it has one.
     pub(crate) fn scope(&self, stack: &str, network: u32, clients: ScopeClients) -> Option<u32> {
-        let mut numbered = self.scopes.iter().zip(FIRST_SCOPE..);
-        numbered.find_map(|(known, number)| (*known == (stack, network, clients)).then_some(number))
+        self.scopes.get(&(stack, network, clients)).copied()
     }
 
     fn add(

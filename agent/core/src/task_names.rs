@@ -14,8 +14,14 @@ use model::{NetworkId, ServiceId};
 /// A DNS name of a service: the number of the network, the name, and its addresses.
 pub(crate) type ServiceName = (u32, String, Vec<IpAddr>);
 
-/// Maximum number of tasks of a service that have names such as `db.1` for each alias. Every task of the stack on this host
-/// gets its own copy of these names.
+/// Number of a network and DNS name → addresses.
+type NetworkNames = BTreeMap<(u32, String), Vec<IpAddr>>;
+
+/// DNS name → the addresses that one task gets.
+type OwnNames = BTreeMap<String, Vec<IpAddr>>;
+
+/// Maximum number of tasks of a service that have names such as `db.1` for each alias. If another stack has them too, every task of the
+/// stack on this host gets its own copy.
 const ALIASED_TASKS_MAX: usize = 16;
 
 /// The names of single tasks under an alias of their service: `db.1` for the task `shop_db.1`. `network` contains the ID and the
@@ -41,7 +47,9 @@ pub(crate) fn tasks_by_alias(
 #[derive(Default)]
 pub(crate) struct TaskNames<'a> {
     /// Stack → names of its services.
-    stacks: BTreeMap<&'a str, Vec<ServiceName>>,
+    stacks: BTreeMap<&'a str, NetworkNames>,
+    /// Stack and networks → the result of [`contested`], which all tasks with these share.
+    contested: BTreeMap<(&'a str, Vec<u32>), OwnNames>,
     /// Service with only one task → names of this service.
     alone: BTreeMap<ServiceId, Vec<ServiceName>>,
 }
@@ -67,7 +75,12 @@ impl<'a> TaskNames<'a> {
     /// the task of the service itself if the service has only one task.
     pub(crate) fn add(&mut self, id: ServiceId, stack: &str, called: &[ServiceName]) {
         if let Some(names) = self.stacks.get_mut(stack) {
-            names.extend_from_slice(called);
+            for (network, name, addresses) in called {
+                names
+                    .entry((*network, name.clone()))
+                    .or_default()
+                    .extend(addresses);
+            }
         }
         if let Some(names) = self.alone.get_mut(&id) {
             names.extend_from_slice(called);
@@ -75,39 +88,26 @@ impl<'a> TaskNames<'a> {
     }
 
     /// Returns the DNS names for which `task` gets other addresses than the other tasks. `networks` contains the
-    /// numbers of the task's networks. `all_names` contains the addresses that the other tasks get.
+    /// numbers of the task's networks. `all_names` contains the addresses that the other tasks get. Call it after the last
+    /// [`Self::add`], and always with the same `all_names`.
     pub(crate) fn for_task(
-        &self,
-        set: &AssignmentSet,
+        &mut self,
+        set: &'a AssignmentSet,
         task: &Task,
         networks: &[u32],
-        all_names: &BTreeMap<(u32, String), Vec<IpAddr>>,
-    ) -> BTreeMap<String, Vec<IpAddr>> {
+        all_names: &NetworkNames,
+    ) -> OwnNames {
         let Some(service) = set.services.get(&task.service) else {
-            return BTreeMap::new();
+            return OwnNames::new();
         };
-        let mut names: BTreeMap<String, Vec<IpAddr>> = BTreeMap::new();
-        let in_stack = self.stacks.get(service.stack.as_str());
-        for network in networks {
-            let mut here: BTreeMap<&String, Vec<IpAddr>> = BTreeMap::new();
-            for (_, name, addresses) in in_stack.into_iter().flatten().filter(|(n, ..)| n == network) {
-                here.entry(name).or_default().extend(addresses);
-            }
-            for (name, addresses) in here {
-                add_first(names.entry(name.clone()).or_default(), &addresses);
-            }
-        }
-        names.retain(|name, near| {
-            let mut all = Vec::new();
-            for addresses in networks
-                .iter()
-                .filter_map(|network| all_names.get(&(*network, name.clone())))
-            {
-                add_first(&mut all, addresses);
-            }
-            all.iter().collect::<BTreeSet<_>>() != near.iter().collect()
-        });
-        let mut own_names: BTreeMap<String, Vec<IpAddr>> = BTreeMap::new();
+        let stack = service.stack.as_str();
+        let mut names = match self.stacks.get(stack) {
+            Some(in_stack) => (self.contested.entry((stack, networks.to_vec())))
+                .or_insert_with(|| contested(in_stack, networks, all_names))
+                .clone(),
+            None => OwnNames::new(),
+        };
+        let mut own_names = OwnNames::new();
         let own = self.alone.get(&task.service);
         for network in networks {
             let number = |id| set.networks.get(id).map(|n| n.vni);
@@ -126,6 +126,26 @@ impl<'a> TaskNames<'a> {
         names.extend(own_names);
         names
     }
+}
+
+/// The names of a stack that would lead a task in `networks` to other addresses, each with the addresses in the stack.
+fn contested(in_stack: &NetworkNames, networks: &[u32], all_names: &NetworkNames) -> OwnNames {
+    let mut names = OwnNames::new();
+    for network in networks {
+        let from = in_stack.range((*network, String::new())..);
+        for ((_, name), _) in from.take_while(|(key, _)| key.0 == *network) {
+            let (mut key, mut near, mut all) = ((0, name.clone()), Vec::new(), Vec::new());
+            for asked in networks {
+                key.0 = *asked;
+                add_first(&mut near, in_stack.get(&key).map_or(&[][..], Vec::as_slice));
+                add_first(&mut all, all_names.get(&key).map_or(&[][..], Vec::as_slice));
+            }
+            if near != all && BTreeSet::from_iter(&near) != BTreeSet::from_iter(&all) {
+                names.insert(key.1, near);
+            }
+        }
+    }
+    names
 }
 
 /// Adds the addresses of a name in the next network. As for the other names, the addresses of each IP version come from the first
@@ -231,5 +251,19 @@ mod tests {
             None,
             "the service may have several tasks, and no other service has this name"
         );
+
+        let mut names = TaskNames::of(&set, set.tasks.values().map(|task| &**task));
+        names.add(
+            ServiceId(11),
+            "ann",
+            &[(1, "app".to_owned(), vec![ip(shared, 11)])],
+        );
+        for id in 110..130 {
+            let found = names.for_task(&set, &task(id, 11, ann), &[1, 2], &net.names);
+            assert_eq!(found["app"], [ip(shared, 11)]);
+        }
+        assert_eq!(names.contested.len(), 1, "these tasks share one search");
+        let apart = names.for_task(&set, &task(130, 11, ann), &[2], &net.names);
+        assert!(apart.is_empty(), "a task in other networks has its own result");
     }
 }

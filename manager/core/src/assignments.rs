@@ -221,8 +221,8 @@ impl Views {
         if self.leaving_of.1 < state.index() {
             let gone = state.removed_services();
             // A newly removed service is included at once, because its tasks still have clients.
-            let told = |id: &ServiceId| known.leaving.iter().any(|s| s.id == *id);
-            if now.since(self.leaving_of.0) >= age || !gone.iter().all(told) {
+            let told: BTreeSet<ServiceId> = known.leaving.iter().map(|s| s.id).collect();
+            if now.since(self.leaving_of.0) >= age || !gone.iter().all(|id| told.contains(id)) {
                 self.leaving_of = (now, state.index());
                 let fresh: Vec<_> = gone
                     .into_iter()
@@ -257,7 +257,7 @@ impl Views {
                 || !(had_routes || had_check || service.spec.has_routes() || service.named_copies.is_some())
         };
         if let Some((at, index, view)) = known
-            && (*index >= state.index() || (now.since(*at) < age && may_be_old(*index)))
+            && (*index >= view_changed(state, service) || (now.since(*at) < age && may_be_old(*index)))
         {
             return view.clone();
         }
@@ -401,6 +401,15 @@ fn leaves(service: &ServiceEndpoints, near: &BTreeSet<NetworkId>) -> bool {
 /// Computes the endpoint information of a service for other nodes.
 pub fn endpoints(state: &State, service: &Service) -> ServiceEndpoints {
     endpoints_by(state, service, &Routing::default().renewed(state))
+}
+
+/// The index of the last log entry that may have changed the result of [`endpoints_by`].
+fn view_changed(state: &State, service: &Service) -> u64 {
+    // The tasks of other services matter only if they can take its ports.
+    if !service.holds_ports(state.level()) {
+        return state.index();
+    }
+    state.non_tasks_changed().max(state.tasks_changed(service.id))
 }
 
 fn endpoints_by(state: &State, service: &Service, routing: &Routing) -> ServiceEndpoints {
@@ -974,6 +983,18 @@ mod tests {
         assert!(
             Arc::ptr_eq(&at(&older, 900), &second),
             "a caller with an older state gets the newer view"
+        );
+        let foreign = Task {
+            id: TaskId(8),
+            service: ServiceId(2),
+            ..a_task()
+        };
+        add(&mut state, Object::Task(Arc::new(foreign)));
+        at(&state, 1_000);
+        assert_eq!(
+            views.known[&plain.id].0,
+            Timestamp(500),
+            "not computed again for a task of another service"
         );
     }
 }

@@ -1,5 +1,6 @@
 //! The wanted state of this host's network, as plain data that the caller fills in.
 
+use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
@@ -204,4 +205,32 @@ pub struct Zone {
     pub reverse: BTreeMap<IpAddr, (u32, String)>,
     /// SRV records (RFC 2782): the targets and ports of names such as `_http._tcp.web`, in lower case.
     pub srv: BTreeMap<(u32, String), Vec<(String, u16)>>,
+}
+
+/// The keys that only one of two maps has, or whose values differ.
+pub(crate) fn differing_keys<'a, K: Ord + Clone, V: PartialEq>(
+    one: &'a BTreeMap<K, V>,
+    other: &'a BTreeMap<K, V>,
+) -> impl Iterator<Item = K> + 'a {
+    let (mut ones, mut others) = (one.iter().peekable(), other.iter().peekable());
+    std::iter::from_fn(move || {
+        loop {
+            let order = match (ones.peek(), others.peek()) {
+                (None, None) => return None,
+                (Some(_), None) => Ordering::Less,
+                (None, Some(_)) => Ordering::Greater,
+                (Some((a, _)), Some((b, _))) => a.cmp(b),
+            };
+            match order {
+                Ordering::Less => return ones.next().map(|(key, _)| key.clone()),
+                Ordering::Greater => return others.next().map(|(key, _)| key.clone()),
+                Ordering::Equal => {
+                    let ((key, a), (_, b)) = ones.next().zip(others.next())?;
+                    if a != b {
+                        return Some(key.clone());
+                    }
+                }
+            }
+        }
+    })
 }

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::server::{Server, Sockets, Upstream};
 use crate::namespace;
-use crate::wanted::Zone;
+use crate::wanted::{Zone, differing_keys};
 
 /// One change of a name server.
 #[derive(Debug, Serialize, Deserialize)]
@@ -54,9 +54,11 @@ fn difference<K: Ord + Clone, V: PartialEq + Clone>(
     old: &BTreeMap<K, V>,
     new: &BTreeMap<K, V>,
 ) -> MapChange<K, V> {
-    let keys = new.keys().chain(old.keys().filter(|key| !new.contains_key(key)));
-    let changed = keys.filter(|key| old.get(key) != new.get(key));
-    changed.map(|key| (key.clone(), new.get(key).cloned())).collect()
+    let with_value = |key: K| {
+        let value = new.get(&key).cloned();
+        (key, value)
+    };
+    differing_keys(old, new).map(with_value).collect()
 }
 
 fn changed<K: Ord + Clone, V: Clone>(old: &BTreeMap<K, V>, change: MapChange<K, V>) -> BTreeMap<K, V> {

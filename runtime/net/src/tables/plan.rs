@@ -1,7 +1,6 @@
 //! Computes the elements of the nftables sets from the wanted state, and the changes between two states. Pure
 //! functions.
 
-use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
@@ -14,7 +13,7 @@ use super::sets::{
 use super::{access, slots};
 use crate::family::{Family, octets};
 use crate::sys::nft::Element;
-use crate::wanted::{Overlay, Protocol, PublishedPort, Wanted, Zone, backends_of};
+use crate::wanted::{Overlay, Protocol, PublishedPort, Wanted, Zone, backends_of, differing_keys};
 
 /// Returns the elements that the dataplane's nftables sets must have for a wanted state.
 ///
@@ -354,34 +353,6 @@ pub(crate) fn changes_between(old: &Wanted, new: &Wanted, now: &Elements) -> Cha
     };
     let (removed, added) = (part(old, new), part(new, old));
     changes(&wanted_elements(&added, now), &wanted_elements(&removed, now))
-}
-
-/// The keys that only one of two maps has, or whose values differ.
-fn differing_keys<'a, K: Ord + Copy, V: PartialEq>(
-    one: &'a BTreeMap<K, V>,
-    other: &'a BTreeMap<K, V>,
-) -> impl Iterator<Item = K> + 'a {
-    let (mut ones, mut others) = (one.iter().peekable(), other.iter().peekable());
-    std::iter::from_fn(move || {
-        loop {
-            let order = match (ones.peek(), others.peek()) {
-                (None, None) => return None,
-                (Some(_), None) => Ordering::Less,
-                (None, Some(_)) => Ordering::Greater,
-                (Some((a, _)), Some((b, _))) => a.cmp(b),
-            };
-            match order {
-                Ordering::Less => return ones.next().map(|(key, _)| *key),
-                Ordering::Greater => return others.next().map(|(key, _)| *key),
-                Ordering::Equal => {
-                    let ((key, a), (_, b)) = ones.next().zip(others.next())?;
-                    if a != b {
-                        return Some(*key);
-                    }
-                }
-            }
-        }
-    })
 }
 
 /// The entries of a map with these keys.
