@@ -254,8 +254,15 @@ impl Runtime {
 
     /// Returns the containers whose IDs are wanted. The files of the others are not read.
     pub fn list_where(&self, is_wanted: impl Fn(&str) -> bool) -> Vec<ContainerInfo> {
+        self.try_list_where(is_wanted).unwrap_or_default()
+    }
+
+    /// [`Self::list_where`] for a caller that must not miss a container.
+    ///
+    /// # Errors
+    /// The folder of the containers cannot be read.
+    pub fn try_list_where(&self, is_wanted: impl Fn(&str) -> bool) -> io::Result<Vec<ContainerInfo>> {
         self.read_list(|id| !id.ends_with(HOLDER_SUFFIX) && is_wanted(id))
-            .unwrap_or_default()
     }
 
     /// [`Self::list`] for a caller that cleans up: with the holders of shared namespaces.
@@ -276,7 +283,7 @@ impl Runtime {
     /// # Errors
     /// The folder of the containers cannot be read.
     pub fn try_list(&self) -> io::Result<Vec<ContainerInfo>> {
-        self.read_list(|id| !id.ends_with(HOLDER_SUFFIX))
+        self.try_list_where(|_| true)
     }
 
     fn read_list(&self, is_wanted: impl Fn(&str) -> bool) -> io::Result<Vec<ContainerInfo>> {

@@ -32,8 +32,11 @@ impl HostContainers {
     /// Finds a container by its name, its ID, or a unique beginning of its ID.
     pub(crate) fn find(&self, reference: &str) -> Result<Arc<Entry>, ContainerError> {
         let name = reference.trim_start_matches('/');
+        if let Some(found) = self.get(name) {
+            return Ok(found);
+        }
         let all = self.list();
-        if let Some(found) = all.iter().find(|e| e.id == name || e.config().name == name) {
+        if let Some(found) = all.iter().find(|e| e.config().name == name) {
             return Ok(found.clone());
         }
         let mut matching = all.iter().filter(|e| !name.is_empty() && e.id.starts_with(name));

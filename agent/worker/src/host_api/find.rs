@@ -2,13 +2,16 @@
 
 use std::sync::Arc;
 
+use agent_core::host_network::container_number;
 use agent_core::single::Phase;
 use model::TaskId;
 use runtime::{ContainerInfo, ContainerState};
 use tonic::Status;
 
 use super::HostService;
-use crate::container_labels::{HOSTNAME_LABEL, NAME_LABEL, SERVICE_ID_LABEL, is_host_container, shown_id};
+use crate::container_labels::{
+    HOSTNAME_LABEL, NAME_LABEL, SERVICE_ID_LABEL, is_host_container, shown_id, task_of,
+};
 use crate::containers::{ContainerError, Entry};
 
 /// A container that a client has named.
@@ -65,7 +68,6 @@ impl HostService {
     /// # Errors
     /// NOT_FOUND if no container matches, and INVALID_ARGUMENT if several containers match.
     pub(super) fn named(&self, reference: &str) -> Result<Named, Status> {
-        let task_of = |id: &str| TaskId::of_runtime_id(id).map(|(task, _)| task);
         Ok(match self.named_run(reference)? {
             // A restart is the same container. Only the ID of a task means one run of it, as the logs of a service need.
             Named::OfTask(info) if task_of(reference) != task_of(&info.id) => {
@@ -75,8 +77,22 @@ impl HostService {
         })
     }
 
+    /// Finds the container of a task by its whole ID, and reads no other. Many commands ask in this way for each container.
+    fn with_whole_id(&self, reference: &str) -> Option<ContainerInfo> {
+        let is_it = |id: &str| !is_host_container(id) && (id == reference || shown_id(id) == reference);
+        let task = container_number(reference).or_else(|| task_of(reference))?;
+        let first = Some(task.runtime_id("")).filter(|id| is_it(id));
+        // The ID that clients see of a companion does not tell its task.
+        (first.and_then(|id| self.runtime.inspect(&id))).or_else(|| self.runtime.list_where(is_it).pop())
+    }
+
     fn named_run(&self, reference: &str) -> Result<Named, Status> {
         let (single, name) = (self.containers.find(reference), reference.trim_start_matches('/'));
+        if single.is_err()
+            && let Some(info) = self.with_whole_id(reference)
+        {
+            return Ok(Named::OfTask(info));
+        }
         // A name such as `db` wins over the beginning of an ID.
         if !single
             .as_ref()

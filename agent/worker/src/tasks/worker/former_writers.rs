@@ -48,8 +48,7 @@ impl Worker {
             let should_stop = |id: &str| {
                 task_of(id).is_some_and(|id| id != task.id && set.tasks.get(&id).is_none_or(|t| !t.is_live()))
             };
-            let all = context.runtime.try_list().map_err(chain)?;
-            for container in all.into_iter().filter(|c| should_stop(&c.id)) {
+            for container in context.runtime.try_list_where(should_stop).map_err(chain)? {
                 let mounts = mounts_of(&container).map_err(chain)?;
                 for claim in &task.volumes {
                     let location = context.volumes.location(&claim.name).map_err(chain)?;

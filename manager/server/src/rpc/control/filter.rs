@@ -1,7 +1,10 @@
 //! Selects and sorts the objects that a list request returns.
 
+use std::collections::BTreeSet;
+
 use manager_core::access::{self, Sight};
 use manager_core::{Kind, State, admit};
+use model::ServiceId;
 use model::compose_names::{self, ProjectContainer};
 use model::object::{Key, Network, NodeRole, Object, Task};
 use model::spec::{ATTACHMENT_LABEL, Labels, ServiceSpec};
@@ -77,9 +80,24 @@ pub(super) fn list(
     let is_shown = |object: &Object| {
         (asks_for_attachments || !is_attachment(object)) && (asks_for_versions || !object.is_earlier())
     };
-    let mut objects: Vec<Object> = all(sight, kind).filter(is_shown).filter(matching).collect();
+    let is_wanted = |object: &Object| is_shown(object) && matching(object);
+    let mut objects: Vec<Object> = match service_ids(state, filters) {
+        // Many commands ask for the tasks of each service, so the others are not read.
+        Some(ids) => (ids.into_iter().flat_map(|id| state.tasks_of_service(id)))
+            .map(|task| Object::Task(task.clone()))
+            .filter(|object| sight.sees(object) && is_wanted(object))
+            .collect(),
+        None => all(sight, kind).filter(is_wanted).collect(),
+    };
     objects.sort_by_cached_key(|o| (name(o), o.key()));
     Ok(objects)
+}
+
+/// The services to which filters confine a list of tasks, if each is named by its ID. A name may also be that of a removed service.
+fn service_ids(state: &State, filters: &[Filter]) -> Option<BTreeSet<ServiceId>> {
+    let by_id = |f: &Filter| Some(state.service(f.value.parse().ok()?)?.id);
+    let ids: Option<BTreeSet<_>> = filters.iter().filter(|f| f.key == "service").map(by_id).collect();
+    ids.filter(|ids| !ids.is_empty())
 }
 
 /// Returns all objects of a kind that the user sees.
