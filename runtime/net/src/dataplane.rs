@@ -24,7 +24,7 @@ use crate::host::firewall::TableMonitor;
 use crate::host::ipv6;
 use crate::host::uplink::Uplink;
 use crate::job_thread::JobThread;
-use crate::namespace::{self, make_socket, tcp_socket_in};
+use crate::namespace::{self, NamespaceVisitor, tcp_socket_for};
 use crate::overlay::fast_probes::FastProber;
 use crate::overlay::probes::{PeerProber, Probe};
 use crate::ports::host_ports::{Listener, ProgramNames};
@@ -36,6 +36,7 @@ use crate::wanted::{Key, Wanted};
 pub struct Dataplane {
     worker: JobThread<DataplaneWorker>,
     containers: JobThread<Containers>,
+    visitor: NamespaceVisitor,
     /// True after the dataplane was removed because the host left its cluster. The next new container or wanted state
     /// creates the dataplane again.
     is_removed: Arc<AtomicBool>,
@@ -86,10 +87,12 @@ impl Dataplane {
         };
         let (worker, (conntrack, prober, changes, settings)) = JobThread::start("dataplane", open).await?;
         let containers = Containers::start(config.container_namespaces(), settings).await?;
+        let visitor = NamespaceVisitor::start().await?;
         let monitor = TableMonitor::start(changes, &Uplink::of(&config.name));
         Ok(Self {
             worker,
             containers,
+            visitor,
             is_removed,
             names,
             conntrack,
@@ -217,7 +220,10 @@ impl Dataplane {
     /// The container is not attached any more, or the connection is refused.
     pub async fn dial(&self, id: &str, address: SocketAddr) -> io::Result<TcpStream> {
         let namespace = self.config.container_namespaces().join(id);
-        let socket = tcp_socket_in(&namespace, address).await?;
+        let socket = self
+            .visitor
+            .run(namespace, move || tcp_socket_for(address))
+            .await?;
         socket.connect(address).await
     }
 
@@ -226,7 +232,8 @@ impl Dataplane {
     /// # Errors
     /// The container has no namespace, or the kernel does not list sockets.
     pub async fn open_ports(&self, id: &str) -> io::Result<OpenPorts> {
-        make_socket(&self.config.container_namespaces().join(id), OpenPorts::read).await
+        let namespace = self.config.container_namespaces().join(id);
+        self.visitor.run(namespace, OpenPorts::read).await
     }
 
     /// Replaces the name servers for names outside the cluster.

@@ -3,12 +3,13 @@
 use std::fs::File;
 use std::io;
 use std::net::SocketAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use tokio::net::TcpSocket;
 use tokio::sync::oneshot;
 
 use crate::error::{NetError, failed_to};
+use crate::job_thread::JobThread;
 use crate::sys::netlink::Socket;
 use crate::sys::{self, link};
 
@@ -50,6 +51,35 @@ fn on_own_thread<T: Send>(
         let panicked = || failed_to("work in a network namespace")(io::Error::other("the thread panicked"));
         thread.join().unwrap_or_else(|_| Err(panicked()))
     })
+}
+
+/// One thread for short and frequent jobs in the namespaces of containers. A new thread would cost more than such a job.
+#[derive(Debug, Clone)]
+pub(crate) struct NamespaceVisitor(JobThread<File>);
+
+impl NamespaceVisitor {
+    pub(crate) async fn start() -> Result<Self, NetError> {
+        let make = || {
+            let home = File::open("/proc/thread-self/ns/net");
+            Ok((home.map_err(failed_to("open the host's namespace"))?, ()))
+        };
+        Ok(Self(JobThread::start("sockets", make).await?.0))
+    }
+
+    /// Runs a job in a namespace. The job must not wait, because all others wait for it.
+    pub(crate) async fn run<T: Send + 'static>(
+        &self,
+        namespace: PathBuf,
+        job: impl FnOnce() -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
+        let visit = move |home: &mut File| {
+            let entered = File::open(namespace).and_then(|file| sys::enter(&file));
+            let result = entered.and_then(|()| job());
+            // A thread that stayed would keep the namespace and its link after the end of the container.
+            Ok(sys::enter(home).and(result))
+        };
+        self.0.run(visit).await.map_err(io::Error::other)?
+    }
 }
 
 /// Makes a socket in a network namespace. The socket stays there, and the thread that entered the namespace ends at once.

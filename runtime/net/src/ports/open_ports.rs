@@ -6,7 +6,6 @@ use std::{fs, io};
 
 use crate::family::Family;
 use crate::sys::diag;
-use crate::sys::netlink::Socket;
 use crate::wanted::Protocol;
 
 /// The ports that the kernel gives to clients by default.
@@ -22,19 +21,21 @@ pub struct OpenPorts {
 }
 
 impl OpenPorts {
-    /// Reads the namespace of the calling thread.
+    /// Reads the namespace of the calling thread, which must be that of an attached container.
     pub(crate) fn read() -> io::Result<Self> {
-        let mut socket = diag::open()?;
-        let tcp = reachable(&mut socket, Protocol::Tcp)?;
-        let has_any = !tcp.is_empty() || has_udp_server(&mut socket);
+        let read = |file| fs::read_to_string(format!("/proc/thread-self/net/{file}")).unwrap_or_default();
+        let counts = ["sockstat", "sockstat6"].map(read).concat();
+        let tcp = reachable(&families_in_use(&counts, Protocol::Tcp), Protocol::Tcp)?;
+        let has_any = !tcp.is_empty() || has_udp_server(&families_in_use(&counts, Protocol::Udp));
         Ok(Self { tcp, has_any })
     }
 }
 
 /// The TCP ports at which other hosts can reach a program in the network namespace of a process; `None` if the kernel does not tell.
 pub fn tcp_ports_of(pid: u32) -> Option<BTreeSet<u16>> {
-    let open = crate::namespace::inside(format!("/proc/{pid}/ns/net").as_ref(), OpenPorts::read);
-    Some(open.ok()?.ok()?.tcp)
+    let read = || reachable(Family::ALL, Protocol::Tcp);
+    let open = crate::namespace::inside(format!("/proc/{pid}/ns/net").as_ref(), read);
+    open.ok()?.ok()
 }
 
 /// The ports that the kernel gives to clients in the namespace of the calling thread.
@@ -47,18 +48,55 @@ pub(super) fn client_ports() -> RangeInclusive<u16> {
     }
 }
 
-fn has_udp_server(socket: &mut Socket) -> bool {
+/// The families in which a container may have other sockets than that of its name server. `counts` is the text of its `sockstat` files.
+/// They cost little, while the kernel searches a table of the whole host for each list of sockets.
+fn families_in_use(counts: &str, protocol: Protocol) -> Vec<Family> {
+    let is_in_use = |family: &Family| {
+        let unused = match (protocol, family) {
+            (Protocol::Tcp, Family::V4) => ["TCP:", "inuse", "1"],
+            (Protocol::Udp, Family::V4) => ["UDP:", "inuse", "1"],
+            (Protocol::Tcp, Family::V6) => ["TCP6:", "inuse", "0"],
+            (Protocol::Udp, Family::V6) => ["UDP6:", "inuse", "0"],
+        };
+        !counts.lines().any(|line| line.split(' ').take(3).eq(unused))
+    };
+    Family::ALL.iter().copied().filter(is_in_use).collect()
+}
+
+fn has_udp_server(families: &[Family]) -> bool {
     // Some kernels list only TCP sockets.
-    let ports = reachable(socket, Protocol::Udp).unwrap_or_default();
+    let ports = reachable(families, Protocol::Udp).unwrap_or_default();
     let mut ends = ports.first().into_iter().chain(ports.last());
     ends.any(|port| !client_ports().contains(port))
 }
 
-fn reachable(socket: &mut Socket, protocol: Protocol) -> io::Result<BTreeSet<u16>> {
+fn reachable(families: &[Family], protocol: Protocol) -> io::Result<BTreeSet<u16>> {
     let mut ports = BTreeSet::new();
-    for family in Family::ALL {
-        let found = diag::listening(socket, *family, protocol)?.into_iter();
+    for family in families {
+        let found = diag::listening(&mut diag::open()?, *family, protocol)?.into_iter();
         ports.extend(found.filter_map(|(address, port, _)| (!address.is_loopback()).then_some(port)));
     }
     Ok(ports)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_families_with_sockets_of_the_program_are_listed() {
+        let counts = |v4: u32, v6: u32| {
+            format!("TCP: inuse {v4} orphan 2\nUDP: inuse 1 mem 9\nTCP6: inuse {v6}\nUDP6: inuse 0\n")
+        };
+        for (counts, listed) in [
+            (counts(1, 0), vec![]),
+            (counts(2, 0), vec![Family::V4]),
+            (counts(10, 0), vec![Family::V4]),
+            (counts(1, 1), vec![Family::V6]),
+        ] {
+            assert_eq!(families_in_use(&counts, Protocol::Tcp), listed, "{counts}");
+            assert!(families_in_use(&counts, Protocol::Udp).is_empty(), "{counts}");
+        }
+        assert_eq!(families_in_use("", Protocol::Tcp), Family::ALL, "unreadable");
+    }
 }
