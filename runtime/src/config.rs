@@ -1,7 +1,7 @@
 //! The config of a new container.
 
 pub(crate) mod cgroup_parent;
-mod check;
+pub(crate) mod check;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -34,6 +34,10 @@ pub struct ContainerConfig {
     pub groups: Vec<String>,
     /// Folders of the image layers, the top layer first.
     pub layers: Vec<PathBuf>,
+    /// A folder from [`crate::make_mount_points`], which lies below the layers while the container runs. Without it, the container
+    /// creates what its image lacks among its own files.
+    #[serde(default)]
+    pub mount_points: Option<PathBuf>,
     /// Whether the root file system is read-only.
     pub read_only: bool,
     /// Mounted files and folders of the host, folders of image layers, and file systems in memory.

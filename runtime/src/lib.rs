@@ -28,6 +28,7 @@ pub use config::{
     ContainerConfig, DeviceConfig, DiskLimits, FileMount, LogConfig, MountConfig, MountSource, NamespaceOf,
     NetworkNamespace, PrivateWords, Resources, SeccompConfig, TmpfsOptions, Ulimit,
 };
+pub use filesystem::mount_points::make_mount_points;
 pub use filesystem::terminal::Terminal;
 pub use hooks::Hook;
 pub use launch::holder::HOLDER_SUFFIX;

@@ -254,6 +254,7 @@ impl Agent {
                 keychain: keychain.clone(),
                 hostname: config.hostname.clone(),
                 scratch: private(data("scratch"))?,
+                mount_points: runtime::make_mount_points(data("mount-points")).ok(),
                 resolvers: Mutex::new(resolvers),
                 no_new_privileges: config.containers.no_new_privileges,
             },

@@ -7,6 +7,7 @@ mod host_routes;
 mod key_rotation;
 mod problem_log;
 mod reachability;
+mod start_backlog;
 mod translate;
 
 use std::collections::BTreeSet;

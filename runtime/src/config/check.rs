@@ -11,7 +11,7 @@ const WORDS_MAX: usize = 1 << 20;
 /// the node add their own.
 const MOUNTS_MAX: usize = 1_100;
 /// Maximum number of image layers in the root file system of a container, as in overlayfs.
-const LAYERS_MAX: usize = 500;
+pub(crate) const LAYERS_MAX: usize = 500;
 /// Maximum length in bytes of the name of an AppArmor profile. The kernel reads less than a page of memory.
 const PROFILE_NAME_MAX: usize = 1_024;
 

@@ -243,8 +243,8 @@ fn overlay(layers: &[PathBuf], upper: &Path, work: &Path) -> Result<OwnedFd, Str
     overlay.mount_alone(MountAttrFlags::empty()).map_err(at(what))
 }
 
-/// Accepts that a file or folder exists already, because the container starts again.
-fn unless_exists(made: io::Result<()>) -> io::Result<()> {
+/// Accepts that a file or folder exists already, from an earlier start.
+pub(super) fn unless_exists(made: io::Result<()>) -> io::Result<()> {
     match made {
         Err(e) if e.kind() == io::ErrorKind::AlreadyExists => Ok(()),
         other => other,

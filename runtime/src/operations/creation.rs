@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 
 use crate::config::cgroup_parent;
+use crate::config::check::LAYERS_MAX;
 use crate::config::{ContainerConfig, NamespaceOf, SeccompConfig};
 use crate::launch::launch_failure::LaunchFailure;
 use crate::operations::container::{FilesInUse, LastRun, Runtime, Started};
@@ -75,6 +76,10 @@ impl Runtime {
             crate::filesystem::mapped::try_sources(config)?;
         }
         plan.rootfs.upper = state_dir::changes_folder(&dir);
+        if starts && config.layers.len() < LAYERS_MAX {
+            let lowest = config.mount_points.clone().filter(|folder| folder.is_dir());
+            plan.rootfs.layers.extend(lowest);
+        }
         // The plan of a creation is written to the disk.
         if starts && let Some(words) = &config.private {
             plan.process.replace(&words.argv, &words.env);

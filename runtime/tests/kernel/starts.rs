@@ -17,6 +17,10 @@ pub(crate) const TESTS: &[(&str, Test)] = &[
         "a container sees the same mounts with and without a folder of the host",
         same_mounts,
     ),
+    (
+        "a container with shared mount points creates none, and starts without them too",
+        shared_mount_points,
+    ),
 ];
 
 fn parent(pid: u32) -> Result<u32, Failed> {
@@ -78,4 +82,33 @@ fn same_mounts(host: Host) -> Result<(), Failed> {
     contains(&plain.1, "/etc/note ro,")?;
     contains(&plain.1, "a note\n")?;
     equal(plain, seen(vec![folder])?)
+}
+
+fn shared_mount_points(host: Host) -> Result<(), Failed> {
+    let runtime = &host.runtime;
+    let layer = runtime::make_mount_points(host.dir.path().join("mount-points"))?;
+    let config = ContainerConfig {
+        mount_points: Some(runtime::make_mount_points(layer.clone())?),
+        user: "app".into(),
+        files: vec![FileMount {
+            target: "/etc/hosts".into(),
+            content: b"names\n".to_vec(),
+            uid: 0,
+            gid: 0,
+            mode: 0o644,
+            writable: true,
+        }],
+        ..host.sh("a", "ls / /etc && test -s /etc/hosts && test -L /etc/mtab")
+    };
+    host.tokio.block_on(async {
+        runtime.create(config.clone())?;
+        runtime.start("a").await.map_err(|e| e.to_string())?;
+        equal(runtime.wait("a").await?.code, Some(0))?;
+        // The one file is .dockerenv.
+        let created = fs::read_dir(runtime.changes("a"))?.count();
+        runtime.remove("a").await?;
+        equal(created, 1)
+    })?;
+    fs::remove_dir_all(layer)?;
+    equal(host.run(config)?.0, Some(0))
 }

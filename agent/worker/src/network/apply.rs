@@ -28,9 +28,10 @@ use parking_lot::Mutex;
 use proto::identity::Keychain;
 use runtime::NetworkNamespace;
 use tokio::net::TcpStream;
-use tokio::sync::{Notify, Semaphore, watch};
+use tokio::sync::{Notify, watch};
 
 use super::problem_log::ProblemLog;
+use super::start_backlog::StartBacklog;
 use super::translate::{endpoint, host_endpoint, translate};
 use causes::chain;
 
@@ -50,8 +51,6 @@ const PAUSE_MAX: Duration = Duration::from_millis(20);
 /// Number of waiting changes, or of tasks that start or stop, up to which the kernel is changed without a pause. A rollout
 /// has an old and a new task.
 const FEW_CHANGES: u8 = 2;
-/// Number of tasks whose sockets are read at the same time. Each takes a thread.
-const SOCKET_READS: usize = 4;
 
 /// Connects the tasks of this host with each other, with tasks on other hosts, and with clients.
 pub(crate) struct TaskNetwork {
@@ -70,7 +69,7 @@ pub(crate) struct TaskNetwork {
     balanced_paths: watch::Sender<BTreeSet<OverlayPath>>,
     /// The nodes with tasks behind routes that do not answer.
     avoided_nodes: watch::Sender<AvoidedNodes>,
-    socket_reads: Semaphore,
+    pub(crate) backlog: StartBacklog,
     log: ProblemLog,
 }
 
@@ -158,7 +157,7 @@ impl TaskNetwork {
             earlier_hosts: Mutex::default(),
             balanced_paths: watch::Sender::default(),
             avoided_nodes: watch::Sender::default(),
-            socket_reads: Semaphore::new(SOCKET_READS),
+            backlog: StartBacklog::of_host(),
             log: ProblemLog::default(),
         }
     }
@@ -441,7 +440,6 @@ impl TaskNetwork {
 
     /// The ports on which a task with a network namespace of its own listens.
     pub(crate) async fn open_ports(&self, task: TaskId) -> std::io::Result<OpenPorts> {
-        let _permit = self.socket_reads.acquire().await;
         self.plane.open_ports(&task.to_string()).await
     }
 
@@ -600,6 +598,8 @@ impl TaskNetwork {
         if is_busy {
             let pause = (last.took * 2).min(PAUSE_MAX);
             tokio::time::sleep(pause.saturating_sub(last.at.elapsed())).await;
+            let left = PAUSE_MAX.saturating_sub(last.at.elapsed());
+            self.backlog.wait_until_short(left).await;
         }
         let began = Instant::now();
         let node = self.node();

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use model::spec::Life;
 use parking_lot::Mutex;
 use proto::identity::Keychain;
 use runtime::{ExitStatus, Runtime, StartError, Started};
@@ -75,6 +76,8 @@ pub(crate) struct HostSettings {
     pub(crate) hostname: String,
     /// The folder with the scratch folders of all tasks.
     pub(crate) scratch: std::path::PathBuf,
+    /// The layer with the mount points of tasks; `None`: it could not be created.
+    pub(crate) mount_points: Option<std::path::PathBuf>,
     /// The name servers, search domains and options of the host. New containers use them too, unless their service has
     /// its own.
     pub(crate) resolvers: Mutex<Resolvers>,
@@ -118,8 +121,14 @@ impl TaskContext {
         }
     }
 
+    /// The shared layer with mount points for a task. One that passes its files on has its mount points among them.
+    pub(super) fn mount_points(&self, life: Life) -> Option<std::path::PathBuf> {
+        self.host.mount_points.clone().filter(|_| life == Life::Swarm)
+    }
+
     /// Starts the program of a container when it is its turn.
     pub(crate) async fn start_program(&self, container: &str) -> Result<Started, StartError> {
+        let _counted = self.network.backlog.count();
         with_permit(
             &self.start_limits.start,
             STAGE_LIMIT,

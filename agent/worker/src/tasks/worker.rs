@@ -560,6 +560,7 @@ impl Worker {
             config
                 .labels
                 .extend(hostname.map(|name| (HOSTNAME_LABEL.to_owned(), name)));
+            config.mount_points = context.mount_points(task.spec.life());
             let has_mounts = !config.mounts.is_empty();
             let created = match holder {
                 Some(holder) => holder.create(&context.runtime, config),
