@@ -1,9 +1,10 @@
 //! Renews the mirrors of live folders: passes while the writers run, and a last one while they are paused.
 //!
-//! A pass compares each changed file with its mirror, which is quicker than hashing it. It hashes only the blocks that it writes.
+//! A pass compares each changed file with its mirror, which is quicker than hashing it. It hashes only the blocks that it changes.
 //! A subvolume of btrfs needs no pass: the pause only takes its snapshot.
 
 use std::io;
+use std::os::fd::AsFd;
 use std::path::Path;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -11,7 +12,7 @@ use std::time::{Duration, Instant};
 use causes::AnyError;
 
 use crate::blocks::{
-    BLOCK, CHUNK, Hash, SEGMENT, UNKNOWN, ZERO, block_hash, is_zero, read_padded, segment_length,
+    BLOCK, CHUNK, Hash, PAGE, SEGMENT, UNKNOWN, ZERO, block_hash, is_zero, read_padded, segment_length,
     segments_with_data,
 };
 use crate::copy::{measure_folder, suits_snapshot};
@@ -34,6 +35,12 @@ const UNSEARCHED_MAX: u64 = 64 << 20;
 
 /// Snapshots that wait together share a transaction of the file system.
 const SNAPSHOT_THREADS: usize = 8;
+/// A sync that is as quick leaves few writes for the snapshot.
+const QUICK_SYNC: Duration = Duration::from_millis(100);
+/// Longest wait for the cleaner of btrfs. It never finishes a removed subvolume that somebody keeps open.
+const CLEANER_WAIT: Duration = Duration::from_secs(5);
+/// Interval between two looks whether the cleaner has finished.
+const CLEANER_LOOK_EVERY: Duration = Duration::from_millis(20);
 
 /// Pauses the writers of a group of folders.
 pub trait Freezer {
@@ -130,6 +137,23 @@ impl<'a> GroupRenewal<'a> {
         Ok((!self.renewals.is_empty()).then_some(needed))
     }
 
+    /// Waits a few seconds at most until btrfs has freed all removed subvolumes, because that work would prolong the pause.
+    pub fn wait_for_cleaner(&self, may_wait: impl Fn() -> bool) {
+        let began = Instant::now();
+        for Renewal { live, .. } in &self.snapshots {
+            let disk = live.root.as_fd();
+            // The renewal is right without this wait, and reports a failing disk itself.
+            let must_wait = || {
+                began.elapsed() < CLEANER_WAIT && may_wait() && btrfs::needs_cleaning(disk).unwrap_or(false)
+            };
+            if must_wait() && btrfs::start_cleaner(disk).is_ok() {
+                while must_wait() {
+                    std::thread::sleep(CLEANER_LOOK_EVERY);
+                }
+            }
+        }
+    }
+
     /// Gives each mirror the contents that its live folder has during one pause of the writers, and syncs it.
     ///
     /// # Errors
@@ -161,6 +185,7 @@ impl<'a> GroupRenewal<'a> {
         }
         for Renewal {
             position,
+            live,
             mirror,
             manifest,
             ..
@@ -170,6 +195,8 @@ impl<'a> GroupRenewal<'a> {
                 mirror.adopt_snapshot(&manifest, label, young_from, progress)
             });
             ended = ended.and(adopted).and(mirror.drop_snapshot());
+            // Now the next pause is farthest away. After an error, the cleaner starts by itself.
+            let _ = btrfs::start_cleaner(live.root.as_fd());
         }
         let (_, report) = paused?;
         ended.map(|()| RenewReport {
@@ -228,7 +255,7 @@ fn flush(snapshots: &[Renewal<'_>], max_pause: Duration, progress: &CopyProgress
             rustix::fs::syncfs(&live.root).at("sync", &live.path, b"")?;
             progress.check()?;
         }
-        if began.elapsed() < max_pause / 4 {
+        if began.elapsed() < QUICK_SYNC.min(max_pause / 4) {
             break;
         }
     }
@@ -394,7 +421,7 @@ impl<'a> MirrorPass<'a> {
         Ok(ManifestRecord::new(from.entry.clone(), stored))
     }
 
-    /// Writes the blocks of `new` that differ from the mirror, and updates their hashes.
+    /// Writes the pages of `new` that differ from the mirror, and updates the hashes of their blocks.
     fn mirror_chunk(
         &self,
         to: &PatchedFile,
@@ -416,16 +443,27 @@ impl<'a> MirrorPass<'a> {
         if read_padded(&to.file, present, offset).is_err() {
             hashes.fill(UNKNOWN);
         }
-        for (index, (hash, (new, present))) in hashes
-            .iter_mut()
-            .zip(new.chunks(BLOCK).zip(present.chunks(BLOCK)))
-            .enumerate()
+        // For each page to write: whether its block has only zeros yet.
+        let mut writes = [None::<bool>; CHUNK / PAGE];
+        let blocks = new.chunks(BLOCK).zip(present.chunks(BLOCK));
+        for ((hash, writes), (new, present)) in
+            hashes.iter_mut().zip(writes.chunks_mut(BLOCK / PAGE)).zip(blocks)
         {
-            if *hash == UNKNOWN || new != present {
-                let was_zero = *hash == ZERO && is_zero(present);
-                to.write(offset + (index * BLOCK) as u64, new, was_zero, &self.space)?;
+            let was_zero = *hash == ZERO && is_zero(present);
+            for (write, (new, present)) in writes.iter_mut().zip(new.chunks(PAGE).zip(present.chunks(PAGE))) {
+                *write = (*hash == UNKNOWN || new != present).then_some(was_zero);
+            }
+            if writes.iter().any(Option::is_some) {
                 *hash = block_hash(new);
             }
+        }
+        let mut start = 0;
+        for run in writes.chunk_by(|a, b| a == b) {
+            let end = new.len().min(start + run.len() * PAGE);
+            if let Some(was_zero) = run[0] {
+                to.write(offset + start as u64, &new[start..end], was_zero, &self.space)?;
+            }
+            start = end;
         }
         Ok(())
     }

@@ -6,18 +6,14 @@ use std::io;
 use std::ops::Range;
 use std::os::fd::BorrowedFd;
 
-use crate::sys::{self, Argument};
+use crate::search::{field, search};
 
+/// Stands for the tree of the subvolume that has the file.
+const OWN_TREE: u64 = 0;
 /// The type of the items that describe extents.
 const EXTENT_DATA: u32 = 108;
 /// The type of an extent that has written data, and is not stored within its item.
 const REGULAR: u8 = 1;
-/// Bytes of `btrfs_ioctl_search_key`, after which the results follow.
-const KEY_BYTES: usize = 104;
-/// The offset of the number of results in that key.
-const COUNT_AT: usize = 64;
-/// Bytes of `btrfs_ioctl_search_header`, which comes before each item.
-const HEADER_BYTES: usize = 32;
 /// Bytes of `btrfs_file_extent_item`.
 const ITEM_BYTES: usize = 53;
 
@@ -36,11 +32,6 @@ struct ExtentOrigin {
     generation: u64,
     /// The offset in the file at which the data on the disk would begin, modulo 2⁶⁴.
     shift: u64,
-}
-
-fn field<const N: usize>(bytes: &[u8], at: usize) -> io::Result<[u8; N]> {
-    let found = bytes.get(at..).and_then(<[u8]>::first_chunk);
-    found.copied().ok_or_else(|| io::ErrorKind::InvalidData.into())
 }
 
 /// The extent that begins at `start` in the file; `None`: the item is of another kind, such as a hole.
@@ -90,22 +81,16 @@ impl<'a> ExtentReader<'a> {
     }
 
     fn search(&mut self, from: u64) -> io::Result<()> {
-        // The tree 0 is that of the file. The lowest and the highest inode, offset, transaction and type follow, and the most results.
-        let wide = [0, self.inode, self.inode, from, u64::MAX, 0, u64::MAX].map(u64::to_ne_bytes);
-        let narrow = [EXTENT_DATA, EXTENT_DATA, u32::MAX].map(u32::to_ne_bytes);
-        let (mut argument, key): (Argument, _) =
-            ([0; _], [wide.as_flattened(), narrow.as_flattened()].concat());
-        argument[..key.len()].copy_from_slice(&key);
-        sys::SEARCH_TREE(self.file, &mut argument)?;
-        let mut at = KEY_BYTES;
-        for _ in 0..u32::from_ne_bytes(field(&argument, COUNT_AT)?) {
-            let start = u64::from_ne_bytes(field(&argument, at + 16)?);
-            let length = u32::from_ne_bytes(field(&argument, at + 28)?) as usize;
-            let item = argument.get(at + HEADER_BYTES..at + HEADER_BYTES + length);
-            self.found
-                .extend(read_item(start, item.ok_or(io::ErrorKind::InvalidData)?)?);
-            (at, self.from) = (at + HEADER_BYTES + length, start.checked_add(1));
-        }
+        search(
+            self.file,
+            OWN_TREE,
+            (self.inode, EXTENT_DATA, from),
+            |start, item| {
+                self.found.extend(read_item(start, item)?);
+                self.from = start.checked_add(1);
+                Ok(())
+            },
+        )?;
         self.found.reverse();
         Ok(())
     }

@@ -1,9 +1,9 @@
-//! The requests to the kernel. The argument of each is one page, laid out as in `linux/btrfs.h`.
+//! The requests to the kernel. An argument is one page, laid out as in `linux/btrfs.h`.
 
 use std::os::fd::BorrowedFd;
 
 use rustix::io::Result;
-use rustix::ioctl::{Opcode, Updater, ioctl, opcode};
+use rustix::ioctl::{NoArg, Opcode, Updater, ioctl, opcode};
 
 /// `btrfs_ioctl_vol_args` or `btrfs_ioctl_search_args`.
 pub(crate) type Argument = [u8; 4096];
@@ -25,4 +25,10 @@ fn request<const OPCODE: Opcode>(file: BorrowedFd<'_>, argument: &mut Argument) 
     // SAFETY: With each of the four opcodes above, the kernel reads and writes only the 4096 bytes of `argument`. They hold no pointer,
     // and the kernel copies them, so they need no alignment.
     unsafe { ioctl(file, Updater::<OPCODE, Argument>::new(argument)) }
+}
+
+pub(crate) fn sync(file: BorrowedFd<'_>) -> Result<()> {
+    const SYNC: Opcode = opcode::none(GROUP, 8);
+    // SAFETY: This request has no argument, and touches no memory of the caller.
+    unsafe { ioctl(file, NoArg::<SYNC>::new()) }
 }

@@ -81,6 +81,20 @@ fn the_pause_reads_only_changed_files_and_sees_a_change_that_hides_its_time() {
     }
 }
 
+#[test]
+fn a_renewal_writes_only_the_changed_pages() {
+    let site = Site::new();
+    let (mut mirror, table) = (site.replica("mirror"), site.live.join("table"));
+    fs::write(&table, noise(1, 20 * 4096 + 100)).unwrap();
+    site.renew(&mut mirror, 1, || ()).unwrap();
+    // Across two blocks, a new hole, and the short last page.
+    write_at(&table, 4 * 4096 - 4, b"two pages");
+    write_at(&table, 9 * 4096, &[0; 4096]);
+    write_at(&table, 20 * 4096, b"the end");
+    assert_eq!(site.renew(&mut mirror, 2, || ()).unwrap().changed, 3 * 4096 + 100);
+    assert_eq!(mirror.verify(&idle()).unwrap(), site.sealed(2).1);
+}
+
 /// Only the first write to a mapped page changes the ctime.
 fn mapped_writes_are_seen(site: &Site) {
     let script = "import mmap,sys\nf=open(sys.argv[1],'r+b');m=mmap.mmap(f.fileno(),0)\nfor _ in sys.stdin: m[5]+=1;print(flush=True)";

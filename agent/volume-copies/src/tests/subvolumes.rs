@@ -153,6 +153,23 @@ fn a_nested_subvolume_or_a_mount_is_never_left_out_on_btrfs() {
 }
 
 #[test]
+fn removed_subvolumes_are_freed_before_a_pause_on_btrfs() {
+    with_own_mounts(|outer| {
+        let site = on_btrfs(&outer, "defaults");
+        let (mut mirror, disk) = (site.replica("mirror"), File::open(&site.root).unwrap());
+        let group = &mut [(site.live.as_path(), &mut mirror)];
+        let renewal = GroupRenewal::prepare(group, &idle()).unwrap();
+        btrfs::create_folder(&site.root.join("old")).unwrap();
+        let in_use = File::open(site.root.join("old")).unwrap();
+        btrfs::destroy(disk.as_fd(), b"old").unwrap();
+        assert!(btrfs::needs_cleaning(disk.as_fd()).unwrap());
+        drop(in_use);
+        renewal.wait_for_cleaner(|| true);
+        assert!(!btrfs::needs_cleaning(disk.as_fd()).unwrap());
+    });
+}
+
+#[test]
 fn a_group_has_one_pause_on_btrfs_and_another_disk() {
     with_own_mounts(|outer| {
         let site = on_btrfs(&outer, "defaults");

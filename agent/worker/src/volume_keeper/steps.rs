@@ -461,6 +461,10 @@ impl RunningStep {
         if let Some(more) = renewal.space_needed(&self.progress).map_err(copy_failure)? {
             self.begin_to_fill("taking a snapshot", more)?;
         }
+        // The last round before a shutdown pauses nobody, and has little time.
+        renewal.wait_for_cleaner(|| {
+            !self.progress.is_cancelled() && self.group.state.lock().view.memory.last_round_from.is_none()
+        });
         let report = renewal
             .run(&mut pause, max_pause, &self.progress)
             .map_err(copy_failure)?;
