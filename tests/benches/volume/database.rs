@@ -19,18 +19,24 @@ const ROUNDS: usize = 3;
 /// A move ends when its service has run for so long.
 const WATCH_S: f64 = 1.0;
 
-fn pgbench(site: &Site, arguments: &str) -> Command {
+/// A client program of PostgreSQL.
+fn client(site: &Site, program: &str) -> Command {
     let versions = fs::read_dir("/usr/lib/postgresql").unwrap().flatten();
     let mut command = Command::new(
         versions
-            .map(|version| version.path().join("bin/pgbench"))
+            .map(|version| version.path().join("bin").join(program))
             .max()
             .unwrap(),
     );
     command
         .env("PGHOST", site.path("socket"))
-        .env("PGUSER", "postgres")
-        .args(arguments.split(' '));
+        .env("PGUSER", "postgres");
+    command
+}
+
+fn pgbench(site: &Site, arguments: &str) -> Command {
+    let mut command = client(site, "pgbench");
+    command.args(arguments.split(' '));
     command
 }
 
@@ -88,7 +94,11 @@ fn while_stopped(site: &Site, work: impl FnOnce()) {
 
 /// Does the work after some seconds of 200 transactions a second, which go on until the database stops.
 pub(crate) fn under_load<T>(site: &Site, work: impl FnOnce() -> T) -> T {
-    let mut load = pgbench(site, "-n -c 4 -R 200 -T 900")
+    beside_pgbench(site, "-n -c 4 -R 200 -T 900", work)
+}
+
+fn beside_pgbench<T>(site: &Site, arguments: &str, work: impl FnOnce() -> T) -> T {
+    let mut load = pgbench(site, arguments)
         .stdout(Stdio::null())
         .stderr(Stdio::null())
         .spawn()
@@ -304,14 +314,14 @@ pub(crate) fn pause(site: &Site) {
     site.compare("pause_s", median(pauses), "cmp", median(comparisons));
 }
 
-/// A minute with one round of a standby, between two halves of a minute without.
+/// Pairs of a minute without a standby and a minute with one, in alternating order and under one unbroken load.
 pub(crate) fn speed(site: &Site) {
-    speed_with_standby(site, "pgbench", "");
+    speed_with_standby(site, "pgbench", "", ROUNDS);
 }
 
-/// The same, while the standby checks its bytes all the time, because the period is shorter than a pass.
+/// One such pair, while the standby checks its bytes all the time, because the period is shorter than a pass.
 pub(crate) fn speed_beside_check(site: &Site) {
-    speed_with_standby(site, "pgbench_verify", " standby.verify=10s");
+    speed_with_standby(site, "pgbench_verify", " standby.verify=10s", 1);
 }
 
 /// The transactions a second of four clients, during so many seconds.
@@ -323,33 +333,64 @@ pub(crate) fn rate(site: &Site, seconds: u64) -> f64 {
     rate.unwrap().parse().unwrap()
 }
 
-fn speed_with_standby(site: &Site, name: &str, verify: &str) {
-    let interval = scaled(60).max(10);
-    let rate = |time| rate(site, time);
-    // The first seconds after a checkpoint write whole pages.
-    rate(interval / 6);
-    let before = rate(interval / 2);
-    site.add_standby(&format!("standby.interval={interval}s{verify}"));
-    site.wait("a scheduled check has ended", || {
-        verify.is_empty() || site.volume()["Copies"][0]["ProvenAt"].is_string()
+/// The transactions a second that the database commits during a wait.
+fn rate_during(site: &Site, wait: impl FnOnce()) -> f64 {
+    let commits = || -> f64 {
+        let query = "select sum(xact_commit) from pg_stat_database";
+        run(client(site, "psql").args(["-XAtc", query]))
+            .trim()
+            .parse()
+            .unwrap()
+    };
+    let (before, began) = (commits(), Instant::now());
+    wait();
+    (commits() - before) / began.elapsed().as_secs_f64()
+}
+
+fn speed_with_standby(site: &Site, name: &str, verify: &str, pairs: usize) {
+    let interval = Duration::from_secs(scaled(60).max(10));
+    let (mut plain, mut ours, mut pauses) = (Vec::new(), Vec::new(), Vec::new());
+    let mut without_standby = || plain.push(rate_during(site, || sleep(interval)));
+    let mut with_standby = || {
+        // From the end of one sync to the end of the next, so that all its work counts once.
+        ours.push(rate_during(site, || site.wait_for_sync()));
+        let volume = site.volume();
+        assert!(
+            volume["Problems"].as_array().is_none_or(Vec::is_empty),
+            "{volume}"
+        );
+        pauses.push(volume["PauseMs"].as_f64().unwrap() / 1000.0);
+    };
+    beside_pgbench(site, "-n -c 4 -T 3600", || {
+        // The first seconds after a checkpoint write whole pages.
+        sleep(interval / 6);
+        for pair in 0..pairs {
+            if pair.is_multiple_of(2) {
+                without_standby();
+                site.add_standby(&format!("standby.interval={}s{verify}", interval.as_secs()));
+                if !verify.is_empty() {
+                    site.wait("a scheduled check has ended", || {
+                        site.volume()["Copies"][0]["ProvenAt"].is_string()
+                    });
+                    site.wait_for_sync();
+                }
+                with_standby();
+            } else {
+                with_standby();
+                site.set("standby=");
+                // The nodes delete their copies.
+                sleep(interval / 6);
+                without_standby();
+            }
+        }
     });
-    let ours = rate(interval);
-    let volume = site.volume();
-    assert!(
-        volume["Problems"].as_array().is_none_or(Vec::is_empty),
-        "{volume}"
-    );
-    site.note(
-        &format!("{name}_pause_s"),
-        volume["PauseMs"].as_f64().unwrap() / 1000.0,
-    );
     site.set("standby=");
-    site.compare(
-        &format!("{name}_tps"),
-        ours,
-        "plain",
-        f64::midpoint(before, rate(interval / 2)),
-    );
+    let ratios = Vec::from_iter(ours.iter().zip(&plain).map(|(ours, plain)| ours / plain));
+    println!("{name}: with a standby {ours:.0?}/s, plain {plain:.0?}/s, ratios {ratios:.2?}");
+    site.note(&format!("{name}_pause_s"), median(pauses));
+    site.note(&format!("{name}_tps"), median(ours));
+    site.note(&format!("{name}_tps_plain"), median(plain));
+    site.note(&format!("{name}_tps_ratio"), median(ratios));
 }
 
 /// From pulling the cable of the home until the database answers on the standby.

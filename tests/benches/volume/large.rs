@@ -4,7 +4,6 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::process::Command;
-use std::thread::sleep;
 use std::time::Duration;
 
 use crate::database::{self, longest_silence, move_volume, rate, restart, under_load, wait_for_answer};
@@ -66,25 +65,6 @@ fn speed(site: &Site, name: &str) {
     site.note(&format!("{name}_last_tps"), mean(&rates[rates.len() * 2 / 3..]));
 }
 
-/// Returns when the standby has applied its next round.
-fn wait_for_sync(site: &Site) {
-    let state = site
-        .bed
-        .host(site.other())
-        .data()
-        .join("volumes/bench_data/copy/state.json");
-    let label = || {
-        let state: serde_json::Value = serde_json::from_slice(&fs::read(&state).unwrap()).unwrap();
-        state["whole"]["label"]["at_ms"].as_u64()
-    };
-    let mut last = None;
-    site.wait("the standby has a new round", || {
-        sleep(Duration::from_millis(200));
-        let now = label();
-        now.is_some() && *last.get_or_insert(now) != now
-    });
-}
-
 /// The bytes that the daemon of the home has read: all of them, and those from the disk.
 fn bytes_read(site: &Site) -> [f64; 2] {
     let pid = site.bed.host(site.home()).pid().unwrap();
@@ -120,9 +100,9 @@ fn syncs(site: &Site, name: &str, is_btrfs: bool) {
     under_load(site, || {
         let mut before = [0.0; 2];
         // The first rounds have the writes of the last measurement.
-        wait_for_sync(site);
+        site.wait_for_sync();
         for round in 0..=ROUNDS {
-            wait_for_sync(site);
+            site.wait_for_sync();
             let read = bytes_read(site);
             let changed = if is_btrfs { changed_bytes(site, round) } else { 0.0 };
             if round > 0 {

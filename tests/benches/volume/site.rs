@@ -165,6 +165,21 @@ impl Site {
         });
     }
 
+    /// Returns when the standby has applied its next round. It only reads a file meanwhile, because commands would slow the database.
+    pub(crate) fn wait_for_sync(&self) {
+        let folder = self.bed.host(self.other()).data().join("volumes").join(VOLUME);
+        let label = || {
+            let state: Value =
+                serde_json::from_slice(&fs::read(folder.join("copy/state.json")).unwrap()).unwrap();
+            state["whole"]["label"]["at_ms"].as_u64()
+        };
+        let (began, mut first) = (Instant::now(), None);
+        while label().is_none_or(|now| *first.get_or_insert(now) == now) {
+            assert!(began.elapsed() < LIMIT, "no new round: {}", self.volume());
+            std::thread::sleep(Duration::from_millis(200));
+        }
+    }
+
     pub(crate) fn add_backup(&self) {
         fs::write(self.path("secret"), format!("RESTIC_PASSWORD={PASSWORD}\n")).unwrap();
         self.ok(&format!("secret create backup {}", self.path("secret").display()));
