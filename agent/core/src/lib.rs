@@ -6,6 +6,7 @@
 // The session with a manager, and the assignments that it brings.
 pub mod assignments;
 pub mod heartbeats;
+pub mod manager_search;
 pub mod session_timing;
 
 // One task: its checks, clients, hooks and restarts, and the next step that follows from them.

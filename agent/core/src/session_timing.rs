@@ -16,6 +16,15 @@ pub fn session_over(last: Timestamp, period: Duration, now: Timestamp) -> bool {
     now.since(last) >= period * MISSED_MAX
 }
 
+/// Least number of heartbeats within a lease, so that it outlasts a change of the leader.
+const LEASE_BEATS: u32 = 6;
+
+/// The time between two heartbeats of this node. `told` is the time that the leader asks for, and `lease` the shortest `stop_after`
+/// on this host. Only answered heartbeats renew a lease, and `told` grows with the cluster.
+pub fn own_period(told: Duration, lease: Option<Duration>) -> Duration {
+    lease.map_or(told, |lease| told.min(lease / LEASE_BEATS))
+}
+
 /// Upper bound of the first pause before the agent tries another manager. Each pause is a random time below its bound.
 pub const PAUSE_FIRST: Duration = Duration::from_millis(100);
 /// Largest upper bound of the pauses before the agent tries another manager. It also applies if the period of
@@ -126,6 +135,22 @@ mod tests {
         ] {
             let limit = connect_limit(failures, period.map(ms));
             assert_eq!(limit, ms(wanted), "{failures} {period:?}");
+        }
+    }
+
+    #[test]
+    fn a_lease_gets_six_heartbeats_in_any_cluster() {
+        let ms = Duration::from_millis;
+        for (told, lease, wanted) in [
+            (1_500, Some(10_000), 1_500),
+            (100_000, None, 100_000),
+            (100_000, Some(12_000), 2_000),
+        ] {
+            assert_eq!(
+                own_period(ms(told), lease.map(ms)),
+                ms(wanted),
+                "{told} {lease:?}"
+            );
         }
     }
 

@@ -11,10 +11,14 @@ use model::Timestamp;
 use model::spec::OnDisconnect;
 use parking_lot::Mutex;
 use runtime::{ContainerInfo, ContainerState, Lease, Runtime};
+use tokio::sync::watch;
 
 use crate::blocking::blocking;
 use crate::container_labels::STOP_AFTER_LABEL;
 use crate::manager_contact::ManagerContact;
+
+/// Time for which the start of a container waits for the heartbeat from which its lease counts.
+const CONTACT_LIMIT: Duration = Duration::from_secs(5);
 
 /// The leases of the containers of this host.
 pub(crate) struct Leases {
@@ -24,6 +28,8 @@ pub(crate) struct Leases {
     are_wanted: AtomicBool,
     /// For each container: its `stop_after` and its stop signal. Locked while leases are written, so that no old end replaces a new one.
     terms: Mutex<BTreeMap<String, (Duration, i32)>>,
+    /// The shortest `stop_after` in `terms`.
+    shortest: watch::Sender<Option<Duration>>,
     /// Whether the last renewal failed. The agent logs only the first of several failures.
     is_failing: AtomicBool,
 }
@@ -33,12 +39,14 @@ impl Leases {
     pub(crate) fn open(runtime: Runtime, contact: Arc<ManagerContact>) -> Arc<Self> {
         let running = limited_containers(&runtime);
         let are_wanted = running.iter().any(|(id, _)| runtime.has_lease(id));
+        let shortest = running.iter().map(|(_, after)| *after).min();
         let terms = running
             .into_iter()
             .map(|(id, after)| (id, (after, libc::SIGTERM)));
         Arc::new(Self {
             are_wanted: AtomicBool::new(are_wanted),
             terms: Mutex::new(terms.collect()),
+            shortest: watch::Sender::new(shortest),
             is_failing: AtomicBool::new(false),
             runtime,
             contact,
@@ -55,6 +63,17 @@ impl Leases {
         self.terms.try_lock().is_some_and(|terms| terms.is_empty())
     }
 
+    /// Returns a watch channel with the shortest `stop_after` on this host. The heartbeats follow it.
+    pub(crate) fn shortest(&self) -> watch::Receiver<Option<Duration>> {
+        self.shortest.subscribe()
+    }
+
+    fn publish_shortest(&self, terms: &BTreeMap<String, (Duration, i32)>) {
+        let shortest = terms.values().map(|(after, _)| *after).min();
+        self.shortest
+            .send_if_modified(|known| std::mem::replace(known, shortest) != shortest);
+    }
+
     /// Gives a lease to a container that is about to start, or already runs.
     pub(crate) async fn grant(
         self: &Arc<Self>,
@@ -62,10 +81,20 @@ impl Leases {
         after: Duration,
         signal: i32,
     ) -> Result<(), String> {
+        // With rare heartbeats, the last one may be older than the whole lease. A new lease causes a heartbeat at once.
+        if self.contact.is_stale(after / 2) {
+            self.record(id.clone(), after, signal).await?;
+            let _ = tokio::time::timeout(CONTACT_LIMIT, self.contact.refreshed(after / 2)).await;
+        }
+        self.record(id, after, signal).await
+    }
+
+    async fn record(self: &Arc<Self>, id: String, after: Duration, signal: i32) -> Result<(), String> {
         let leases = self.clone();
         let granted = blocking(move || {
             let mut terms = leases.terms.lock();
             terms.insert(id.clone(), (after, signal));
+            leases.publish_shortest(&terms);
             leases.write(&id, after, signal)
         });
         (granted.await?).map_err(|error| format!("cannot write the lease that on-disconnect needs: {error}"))
@@ -94,6 +123,7 @@ impl Leases {
         terms.retain(|id, _| {
             self.runtime.has_folder(id) && !matches!(self.runtime.state(id), ContainerState::Exited(_))
         });
+        self.publish_shortest(&terms);
         let mut failure = None;
         for (id, (after, signal)) in terms.iter() {
             failure = self

@@ -127,6 +127,18 @@ impl ManagerContact {
         self.times.lock().last
     }
 
+    /// Whether the agent has a session, but its last contact is older than `age`.
+    pub(crate) fn is_stale(&self, age: Duration) -> bool {
+        let has_session = self.absence.borrow().since.is_none();
+        has_session && boottime().since(self.last()) > age
+    }
+
+    /// Waits for an answer of a manager after which the contact is not stale.
+    pub(crate) async fn refreshed(&self, age: Duration) {
+        let mut changes = self.changes();
+        while self.is_stale(age) && changes.changed().await.is_ok() {}
+    }
+
     /// Returns a watch channel that changes with each answer of a manager.
     pub(crate) fn changes(&self) -> watch::Receiver<()> {
         self.changes.subscribe()
@@ -147,6 +159,20 @@ impl ManagerContact {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn a_new_lease_waits_for_a_heartbeat_only_in_a_session_with_an_old_contact() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("contact");
+        std::fs::write(&path, format!("{} 1", boot_id())).unwrap();
+        let (contact, age) = (ManagerContact::open(path), boottime().since(Timestamp(0)) / 2);
+        assert!(!contact.is_stale(age), "there is no session");
+        contact.heard(Timestamp(2));
+        let mut refreshed = std::pin::pin!(contact.refreshed(age));
+        assert!(futures::poll!(&mut refreshed).is_pending());
+        contact.heard(boottime());
+        assert!(futures::poll!(&mut refreshed).is_ready());
+    }
 
     #[test]
     fn an_extension_counts_for_the_next_agent_until_it_registers() {

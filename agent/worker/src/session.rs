@@ -15,7 +15,7 @@ use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
 
-use agent_core::session_timing::{self, PAUSE_FIRST, hint_pause, next_pause};
+use agent_core::manager_search::{Approach, Manager, ManagerSearch};
 use futures::StreamExt;
 use model::assignment::AssignmentSet;
 use model::object::{NodeDescription, NodeRole};
@@ -28,6 +28,7 @@ use proto::identity::Keychain;
 use proto::parts::HeldParts;
 use proto::status::{leader_of, may_be_retried};
 use tokio::sync::watch;
+use tonic::transport::Channel;
 use tonic::{Code, Status};
 
 use crate::clock::boottime;
@@ -52,8 +53,6 @@ const FRAMES_AT_ONCE: usize = 32;
 const FRAME_MAX: usize = 8 << 20;
 /// Maximum size of a message of the session, in bytes. It has all duties of the node for volumes.
 const SESSION_MESSAGE_MAX: usize = 64 << 20;
-/// Time limit for the registration with a manager. A thousand nodes may register at the same time.
-const REGISTER_LIMIT: Duration = Duration::from_secs(10);
 
 /// The parts of the agent whose state a session reports to the managers, or that the managers change.
 pub(crate) struct SessionContext {
@@ -89,9 +88,6 @@ impl SessionContext {
         self.images.disk_is_short() || self.volume_store.is_data_folder_broken()
     }
 }
-
-/// ID and address of a manager.
-type Manager = (NodeId, String);
 
 /// Why a session with a manager ended, and how the agent continues.
 struct SessionEnd {
@@ -135,22 +131,6 @@ impl From<Status> for SessionEnd {
     }
 }
 
-/// Decides which manager the agent tries next, and after which pause.
-#[derive(Default)]
-struct ManagerSearch {
-    /// Upper bound of the next pause.
-    pause: Duration,
-    /// The last known time between two heartbeats.
-    period: Option<Duration>,
-    /// Number of failed connections since the last registration.
-    failures: u32,
-    /// When the first session or attempt failed since the last registration.
-    failing_since: Option<Timestamp>,
-    /// Managers that the agent has not tried since the last registration, the next one last. When the list is empty,
-    /// all managers are added again.
-    round: Vec<NodeId>,
-}
-
 /// Holds sessions with managers, one after the other, until `stop` is set. Until `unlocked` returns, this only supervises the tasks
 /// of an earlier agent.
 pub(crate) async fn run(
@@ -166,12 +146,10 @@ pub(crate) async fn run(
         _ = stop.wait_for(|s| *s) => return,
     }
     let mut parts = HeldParts::default();
-    let mut search = ManagerSearch {
-        pause: PAUSE_FIRST,
-        ..ManagerSearch::default()
-    };
+    let mut search = ManagerSearch::default();
+    // When the first session or attempt failed since the last registration.
+    let mut failing_since: Option<Timestamp> = None;
     let mut next: Option<Manager> = None;
-    let mut lost = None;
     let mut announced = context.announced.subscribe();
     loop {
         let duplicate = context.keychain.duplicate().borrow().clone();
@@ -186,7 +164,7 @@ pub(crate) async fn run(
         let own = context.keychain.addresses().address;
         let manager = next
             .take()
-            .or_else(|| choose(&context.keychain, &mut search.round, lost));
+            .or_else(|| search.choose(&context.keychain.addresses().managers, context.keychain.node()?));
         let Some(manager) = manager else {
             tracing::error!(
                 "this node has no address of a manager: let the node leave the cluster and join again"
@@ -194,7 +172,7 @@ pub(crate) async fn run(
             return;
         };
         let ended = tokio::select! {
-            result = serve(context, &ingress, &mut tasks, &mut parts, &mut search, &manager) => result,
+            result = serve(context, &ingress, &mut tasks, &mut parts, &mut search, &mut failing_since, &manager) => result,
             leader = next_leader(&context.keychain, &mut announced, Some(manager.0)) => {
                 next = Some(leader);
                 "another manager has become the leader".into()
@@ -207,7 +185,7 @@ pub(crate) async fn run(
         };
         context.contact.lost();
         context.network.keys.set_registered(false);
-        lost = Some(manager.0);
+        search.ended(manager.0, *context.leases.shortest().borrow());
         if next.is_some() {
             // The leader calls few nodes at a time, so this node needs no pause.
             tracing::info!(manager = %manager.1, reason = %ended.reason, "the session with the manager ended");
@@ -218,23 +196,21 @@ pub(crate) async fn run(
             next = Some(manager);
             continue;
         }
-        let lasted = boottime().since(*search.failing_since.get_or_insert_with(boottime));
+        let lasted = boottime().since(*failing_since.get_or_insert_with(boottime));
         (context.problem)
             .send_modify(|known| problem::update(known, &ended.reason, ended.is_refusal, lasted));
         let pause = if ended.leader.as_ref().is_some_and(|l| *l != manager) {
             // This is not a failure. All nodes notice a new leader at the same time.
             next = ended.leader;
             tracing::debug!(reason = %ended.reason, "connecting to another manager, because it is the leader");
-            hint_pause(search.period)
+            search.pause_after_hint()
         } else {
             tracing::info!(manager = %manager.1, reason = %ended.reason, "the session with the manager ended");
-            let pause = search.pause;
-            search.pause = next_pause(pause, ended.is_electing, search.period);
-            pause
+            search.pause_after_failure(ended.is_electing)
         };
         tokio::select! {
             () = tokio::time::sleep(pause.mul_f64(random_share())) => {}
-            () = address::changed(&context.keychain, &context.network, &own) => search.pause = PAUSE_FIRST,
+            () = address::changed(&context.keychain, &context.network, &own) => search.hurry(),
             leader = next_leader(&context.keychain, &mut announced, None) => next = Some(leader),
             _ = stop.wait_for(|s| *s) => return,
         }
@@ -257,22 +233,31 @@ async fn next_leader(
     std::future::pending().await
 }
 
-/// Takes the next manager from `round`. If `round` is empty, first adds all managers again.
-fn choose(keychain: &Keychain, round: &mut Vec<NodeId>, lost: Option<NodeId>) -> Option<Manager> {
-    let managers = keychain.addresses().managers;
-    loop {
-        if round.is_empty() {
-            let ids: Vec<NodeId> = managers.iter().map(|(id, _)| *id).collect();
-            let own = keychain.identity()?.subject.node;
-            *round = session_timing::manager_order(&ids, own, lost);
-            round.reverse();
+/// Returns a connection to a manager.
+async fn connect(
+    context: &SessionContext,
+    approach: Approach<Channel>,
+    (id, address): &Manager,
+) -> Result<Channel, SessionEnd> {
+    let (keychain, expect) = (&context.keychain, Expect::Node(*id));
+    let connected = match approach {
+        Approach::Kept(channel) => Ok(channel),
+        Approach::InLine => {
+            let stream = channel::open_tcp(address).await.map_err(|e| e.chain())?;
+            channel::connect_in_line(keychain, stream, address, expect).await
         }
-        let id = round.pop()?;
-        // A node of the round may not be a manager any more.
-        if let Some(manager) = managers.iter().find(|(known, _)| *known == id) {
-            return Some(manager.clone());
+        Approach::Within(limit) => {
+            let connecting = tokio::time::timeout(limit, channel::connect_node(keychain, address, expect));
+            let late = |_| format!("the manager {address} cannot be reached: no answer within {limit:?}");
+            connecting.await.map_err(late)?
         }
-    }
+    };
+    connected.map_err(|error| SessionEnd {
+        // A manager is not told to leave because of another host: it may have the only copy of the cluster state.
+        is_refusal: *context.raft_id.borrow() == 0
+            && matches!(&error, RemoteError::Tls { source, .. } if source.kind() == ErrorKind::InvalidData),
+        ..error.chain().into()
+    })
 }
 
 impl SessionContext {
@@ -341,7 +326,8 @@ async fn serve(
     ingress: &Ingress,
     tasks: &mut Tasks,
     parts: &mut HeldParts,
-    search: &mut ManagerSearch,
+    search: &mut ManagerSearch<Channel>,
+    failing_since: &mut Option<Timestamp>,
     manager: &Manager,
 ) -> SessionEnd {
     let (keychain, network) = (&context.keychain, &context.network);
@@ -351,26 +337,13 @@ async fn serve(
     if let Err(status) = certificate::replace_expired(keychain, &manager.1).await {
         return status.into();
     }
-    let limit = session_timing::connect_limit(search.failures, search.period);
-    let connecting = channel::connect_node(keychain, &manager.1, Expect::Node(manager.0));
-    let late = |_| {
-        format!(
-            "the manager {} cannot be reached: no answer within {limit:?}",
-            manager.1
-        )
-    };
-    let connected = tokio::time::timeout(limit, connecting).await.map_err(late);
-    // A manager is not told to leave because of another host: it may have the only copy of the cluster state.
-    let is_refusal = *context.raft_id.borrow() == 0
-        && matches!(&connected, Ok(Err(RemoteError::Tls { source, .. })) if source.kind() == ErrorKind::InvalidData);
-    let channel = match connected.and_then(|c| c.map_err(|e| e.chain())) {
+    let approach = search.approach(manager, *context.raft_id.borrow() != 0);
+    let register_limit = approach.register_limit();
+    let channel = match connect(context, approach, manager).await {
         Ok(channel) => channel,
-        Err(reason) => {
-            search.failures = search.failures.saturating_add(1);
-            return SessionEnd {
-                is_refusal,
-                ..reason.into()
-            };
+        Err(ended) => {
+            search.unreached();
+            return ended;
         }
     };
     // Changes after the description of this node lead to a new registration, or go into heartbeats.
@@ -395,13 +368,16 @@ async fn serve(
         let first = messages.message().await?;
         Ok::<_, Status>((messages, first))
     };
-    let (mut messages, mut first) = match tokio::time::timeout(REGISTER_LIMIT, registering).await {
+    let (mut messages, mut first) = match tokio::time::timeout(register_limit, registering).await {
         Ok(Ok((messages, Some(first)))) => (messages, first),
         Ok(Ok((_, None))) => return "the manager closed the session".into(),
         Ok(Err(status)) => {
             // If the address has changed meanwhile, the leader has taken this daemon for two.
             if status.code() == Code::AlreadyExists && description.address == keychain.addresses().address {
                 keychain.mark_duplicate(status.message().into());
+            }
+            if may_be_retried(&status) {
+                search.put_off(manager, channel);
             }
             return status.into();
         }
@@ -415,13 +391,9 @@ async fn serve(
         )
         .into();
     }
-    let period = Duration::from_nanos(first.heartbeat_ns);
-    search.pause = session_timing::first_pause(period);
-    search.round.clear();
-    search.failures = 0;
-    search.failing_since = None;
+    search.registered(Duration::from_nanos(first.heartbeat_ns));
+    *failing_since = None;
     context.problem.send_replace(None);
-    search.period = Some(period);
     network.keys.set_registered(true);
     context.contact.heard(sent);
     tracing::info!(manager = %manager.1, "registered with the manager");

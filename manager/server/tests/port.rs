@@ -719,3 +719,19 @@ async fn connections_without_a_certificate_are_limited_and_do_not_block_nodes() 
     }
     drop(idle);
 }
+
+#[tokio::test]
+async fn nodes_that_wait_in_line_are_served_on_their_first_connection() {
+    let mut node = Node::init().await;
+    let worker = node.joined(false).await;
+    let (keychain, address) = (&worker.keychain, node.address.as_str());
+    // More than have their turn at once, and fewer than one address may open.
+    let callers = (0..48).map(|_| async move {
+        let stream = channel::open_tcp(address).await.unwrap();
+        let connected = channel::connect_in_line(keychain, stream, address, Expect::Manager).await;
+        call(&connected.unwrap(), "/rswarm.dispatch.Dispatcher/Heartbeat").await
+    });
+    for code in futures::future::join_all(callers).await {
+        assert!(!refused(code) && code != Code::Unknown, "{code}");
+    }
+}

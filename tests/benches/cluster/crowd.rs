@@ -1,13 +1,14 @@
 //! Agents that have real sessions over mutual TLS, but only pretend to run containers.
 
 use std::collections::BTreeMap;
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use agent_core::session_timing;
+use agent_core::manager_search::{Approach, Manager, ManagerSearch};
+use agent_core::session_timing::CONNECT_MAX;
 use model::NodeId;
 use prost::Message;
 use proto::authz::Caller;
@@ -22,7 +23,6 @@ use rustix::process::{Resource, getrlimit, setrlimit};
 use tokio::net::{TcpListener, TcpSocket};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
-use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
@@ -44,8 +44,12 @@ pub(crate) struct Crowd {
     served: Mutex<BTreeMap<NodeId, Instant>>,
     /// Hosts that are gone at the moment, and until when.
     pub(crate) away: watch::Sender<BTreeMap<NodeId, Instant>>,
-    /// Connections that the agents have opened to managers.
+    /// Connections that the agents have opened to managers, with or without a finished handshake.
     pub(crate) connections: AtomicUsize,
+    /// Connections that leaders have opened to agents.
+    pub(crate) calls: AtomicUsize,
+    /// The number of attempts and sessions that have ended, by reason.
+    pub(crate) ends: Mutex<BTreeMap<String, usize>>,
     /// Sessions that the agents have begun.
     pub(crate) sessions: AtomicUsize,
     /// Bytes of assignments that the agents have received.
@@ -53,6 +57,10 @@ pub(crate) struct Crowd {
 }
 
 impl Crowd {
+    fn count_end(&self, reason: &str) {
+        *self.ends.lock().unwrap().entry(reason.into()).or_default() += 1;
+    }
+
     fn away(&self, node: NodeId) -> Option<Instant> {
         self.away.borrow().get(&node).copied()
     }
@@ -81,16 +89,42 @@ struct Host {
 }
 
 impl Host {
-    async fn connect(&self, (manager, address): &(NodeId, String)) -> Option<Channel> {
-        let socket = TcpSocket::new_v4().expect("the bench has a file descriptor for each agent");
-        socket.bind((self.address, 0).into()).unwrap();
-        let stream = socket.connect(address.parse().unwrap()).await.ok()?;
-        let connected = channel::connect_node_over(&self.keychain, stream, address, Expect::Node(*manager));
-        connected.await.ok()
+    async fn connect(
+        &self,
+        crowd: &Crowd,
+        approach: Approach<Channel>,
+        (manager, address): &Manager,
+    ) -> Result<Channel, String> {
+        let (keychain, expect) = (&self.keychain, Expect::Node(*manager));
+        let open = async {
+            let socket = TcpSocket::new_v4()?;
+            socket.bind((self.address, 0).into())?;
+            let stream = socket.connect(address.parse().unwrap()).await?;
+            crowd.connections.fetch_add(1, Ordering::Relaxed);
+            Ok::<_, std::io::Error>(stream)
+        };
+        let limit = match approach {
+            Approach::Kept(channel) => return Ok(channel),
+            Approach::InLine => None,
+            Approach::Within(limit) => Some(limit),
+        };
+        let opened = tokio::time::timeout(limit.unwrap_or(CONNECT_MAX), open).await;
+        let stream = opened
+            .map_err(|_| "no connection in time")?
+            .map_err(|e| e.to_string())?;
+        let connected = match limit {
+            None => channel::connect_in_line(keychain, stream, address, expect).await,
+            Some(limit) => {
+                let handshake = channel::connect_node_over(keychain, stream, address, expect);
+                (tokio::time::timeout(limit, handshake).await).map_err(|_| "no handshake in time")?
+            }
+        };
+        connected.map_err(|e| e.chain())
     }
 }
 
 /// The manager that last told a host that it has become the leader.
+#[derive(Clone)]
 struct AnnouncedLeader(watch::Sender<Option<NodeId>>);
 
 impl Announcements for AnnouncedLeader {
@@ -112,11 +146,21 @@ impl Announcements for AnnouncedLeader {
     }
 }
 
-/// Answers the calls of new leaders at the port of a host.
-async fn listen(port: TcpListener, keychain: Keychain, announced: AnnouncedLeader) {
-    let connections = ReceiverStream::new(listener::accept(port, keychain));
-    let server = listener::server().add_service(AnnouncementsServer::new(announced));
-    server.serve_with_incoming(connections).await.unwrap();
+/// Answers the calls of new leaders. All hosts share one port, so that each needs only one file descriptor.
+async fn listen(crowd: Arc<Crowd>, port: TcpListener, hosts: BTreeMap<IpAddr, (Keychain, AnnouncedLeader)>) {
+    let hosts = Arc::new(hosts);
+    let known = hosts.clone();
+    let mut connections = listener::accept_as(port, move |stream| {
+        known.get(&stream.local_addr().ok()?.ip())?.0.identity()
+    });
+    while let Some(Ok(connection)) = connections.recv().await {
+        crowd.calls.fetch_add(1, Ordering::Relaxed);
+        let announced = hosts[&connection.local_address().unwrap().ip()].1.clone();
+        let server = listener::server().add_service(AnnouncementsServer::new(announced));
+        // The connection has a task of its own, which outlives the server.
+        let only = tokio_stream::once(Ok::<_, std::io::Error>(connection));
+        server.serve_with_incoming(only).await.unwrap();
+    }
 }
 
 /// Waits until a manager other than `present` announces that it has become the leader.
@@ -139,8 +183,7 @@ async fn next_leader(
 async fn agent(crowd: Arc<Crowd>, mut host: Host, mut announced: watch::Receiver<Option<NodeId>>) {
     let node = host.keychain.node().unwrap();
     let mut hint: Option<(NodeId, String)> = None;
-    let mut search = Search::default();
-    let mut lost = None;
+    let mut search = ManagerSearch::default();
     // Numbers that look random and differ from node to node (an xorshift).
     let mut dice = u64::try_from(node.0 >> 64).unwrap() | 1;
     let mut share = move || {
@@ -154,34 +197,27 @@ async fn agent(crowd: Arc<Crowd>, mut host: Host, mut announced: watch::Receiver
             tokio::time::sleep_until(until.into()).await;
             crowd.away.send_modify(|away| away.retain(|id, _| *id != node));
         }
-        let target = hint.take().unwrap_or_else(|| {
-            let managers = crowd.managers.lock().unwrap();
-            if search.round.is_empty() {
-                let ids: Vec<NodeId> = managers.iter().map(|(id, _)| *id).collect();
-                search.round = session_timing::manager_order(&ids, node, lost);
-                search.round.reverse();
-            }
-            let next = search.round.pop().unwrap();
-            managers.iter().find(|(id, _)| *id == next).unwrap().clone()
-        });
+        let target = (hint.take()).or_else(|| search.choose(&crowd.managers.lock().unwrap(), node));
+        let target = target.unwrap();
         let ended = tokio::select! {
             ended = serve(&crowd, &mut host, &target, &mut search) => ended,
             leader = next_leader(&crowd, &mut announced, Some(target.0)) => {
+                crowd.count_end("called by another manager");
+                search.ended(target.0, None);
                 hint = leader;
                 continue;
             }
             () = crowd.lost(node) => continue,
         };
-        lost = Some(target.0);
+        search.ended(target.0, None);
         let status = ended.err();
         hint = (status.as_ref().and_then(proto::status::leader_of)).filter(|to| *to != target);
         let pause = if hint.is_some() {
-            session_timing::hint_pause(search.period)
+            crowd.count_end("sent to another manager");
+            search.pause_after_hint()
         } else {
-            let electing = status.as_ref().is_some_and(proto::status::may_be_retried);
-            let pause = search.pause.unwrap_or(session_timing::PAUSE_FIRST);
-            search.pause = Some(session_timing::next_pause(pause, electing, search.period));
-            pause
+            crowd.count_end(status.as_ref().map_or("closed by the manager", Status::message));
+            search.pause_after_failure(status.as_ref().is_some_and(proto::status::may_be_retried))
         };
         tokio::select! {
             () = tokio::time::sleep(pause.mul_f64(share())) => {}
@@ -190,29 +226,20 @@ async fn agent(crowd: Arc<Crowd>, mut host: Host, mut announced: watch::Receiver
     }
 }
 
-/// Which manager is tried next, and how soon.
-#[derive(Default)]
-struct Search {
-    pause: Option<Duration>,
-    period: Option<Duration>,
-    unreached: u32,
-    round: Vec<NodeId>,
-}
-
 async fn serve(
     crowd: &Crowd,
     host: &mut Host,
     manager: &(NodeId, String),
-    search: &mut Search,
+    search: &mut ManagerSearch<Channel>,
 ) -> Result<(), Status> {
     let node = host.keychain.node().unwrap();
-    let limit = session_timing::connect_limit(search.unreached, search.period);
-    let Ok(Some(channel)) = tokio::time::timeout(limit, host.connect(manager)).await else {
-        search.unreached += 1;
-        return Err(Status::unavailable("cannot be reached"));
-    };
-    crowd.connections.fetch_add(1, Ordering::Relaxed);
-    let mut client = DispatcherClient::new(channel).max_decoding_message_size(8 << 20);
+    let approach = search.approach(manager, false);
+    let register_limit = approach.register_limit();
+    let connected = host.connect(crowd, approach, manager).await;
+    let channel = connected
+        .inspect_err(|_| search.unreached())
+        .map_err(Status::unavailable)?;
+    let mut client = DispatcherClient::new(channel.clone()).max_decoding_message_size(8 << 20);
     let description = types::NodeDescription {
         hostname: format!("a{}", node.short()),
         platform: Some(types::Platform {
@@ -228,17 +255,19 @@ async fn serve(
         description: Some(description),
         ..Default::default()
     };
-    let mut messages = client.session(request).await?.into_inner();
-    let first = messages
-        .message()
-        .await?
-        .ok_or_else(|| Status::unavailable("no session"))?;
-    let (session, period) = (first.session, Duration::from_nanos(first.heartbeat_ns));
-    *search = Search {
-        pause: Some(session_timing::first_pause(period)),
-        period: Some(period),
-        ..Search::default()
+    let registering = async {
+        let mut messages = client.session(request).await?.into_inner();
+        let first = messages.message().await?;
+        Ok::<_, Status>((messages, first.ok_or_else(|| Status::unavailable("no session"))?))
     };
+    let answer = tokio::time::timeout(register_limit, registering).await;
+    let answer = answer.map_err(|_| Status::unavailable("no registration in time"))?;
+    if answer.as_ref().is_err_and(proto::status::may_be_retried) {
+        search.put_off(manager, channel);
+    }
+    let (mut messages, first) = answer?;
+    let (session, period) = (first.session, Duration::from_nanos(first.heartbeat_ns));
+    search.registered(period);
     crowd.registered.lock().unwrap().insert(node, Instant::now());
     *crowd.managers.lock().unwrap() = addresses_of(&first.managers);
     crowd.sessions.fetch_add(1, Ordering::Relaxed);
@@ -389,12 +418,17 @@ pub(crate) async fn crowd(daemons: &[Daemon], count: usize) -> (Arc<Crowd>, Join
         served: Mutex::default(),
         away: watch::Sender::default(),
         connections: AtomicUsize::new(0),
+        calls: AtomicUsize::new(0),
+        ends: Mutex::default(),
         sessions: AtomicUsize::new(0),
         received: AtomicUsize::new(0),
     });
     let authority = daemons[0].cli(&["swarm", "ca"]);
     let roots = identity::roots(&authority).unwrap();
     let (address, next) = (info.node_address, Arc::new(Mutex::new(0)));
+    // Only connections to the loopback addresses of the hosts get an answer.
+    let shared = TcpListener::bind((Ipv4Addr::UNSPECIFIED, 0)).await.unwrap();
+    let port = shared.local_addr().unwrap().port();
     let joins: Vec<_> = (0..JOINS)
         .map(|_| {
             let (roots, address, secret, next) =
@@ -414,19 +448,25 @@ pub(crate) async fn crowd(daemons: &[Daemon], count: usize) -> (Arc<Crowd>, Join
                     if n > count {
                         return joined;
                     }
-                    joined.push(join(&mut client, &secret, n).await);
+                    joined.push(join(&mut client, &secret, n, port).await);
                 }
             })
         })
         .collect();
-    let mut tasks = JoinSet::new();
+    let (mut tasks, mut hosts) = (JoinSet::new(), BTreeMap::new());
     for join in joins {
-        for (host, port) in join.await.unwrap() {
+        for host in join.await.unwrap() {
             let (announce, announced) = watch::channel(None);
-            tasks.spawn(listen(port, host.keychain.clone(), AnnouncedLeader(announce)));
+            hosts.insert(
+                IpAddr::V4(host.address),
+                (host.keychain.clone(), AnnouncedLeader(announce)),
+            );
             tasks.spawn(agent(crowd.clone(), host, announced));
+            // Hosts do not start at the same instant, and a new agent does not know yet that it is one of many.
+            tokio::time::sleep(Duration::from_millis(1)).await;
         }
     }
+    tasks.spawn(listen(crowd.clone(), shared, hosts));
     let began = Instant::now();
     while crowd.registered.lock().unwrap().len() < count {
         assert!(
@@ -439,10 +479,9 @@ pub(crate) async fn crowd(daemons: &[Daemon], count: usize) -> (Arc<Crowd>, Join
     (crowd, tasks)
 }
 
-async fn join(client: &mut CaClient<Channel>, secret: &str, n: usize) -> (Host, TcpListener) {
+async fn join(client: &mut CaClient<Channel>, secret: &str, n: usize, port: u16) -> Host {
     let [high, low] = [n / 250, n % 250 + 1].map(|byte| u8::try_from(byte).unwrap());
     let address = Ipv4Addr::new(127, 1, high, low);
-    let port = TcpListener::bind((address, 0)).await.unwrap();
     let key = identity::new_key().unwrap();
     let node = {
         use model::ids::IdSource;
@@ -453,7 +492,7 @@ async fn join(client: &mut CaClient<Channel>, secret: &str, n: usize) -> (Host, 
         node_id: node.to_string(),
         csr: identity::request(&key).unwrap(),
         hostname: format!("a{n}"),
-        address: port.local_addr().unwrap().to_string(),
+        address: format!("{address}:{port}"),
         level: model::Level::OURS.number(),
         ..IssueRequest::default()
     };
@@ -465,12 +504,11 @@ async fn join(client: &mut CaClient<Channel>, secret: &str, n: usize) -> (Host, 
         authorities: reply.authorities,
     };
     keychain.use_credentials(papers).unwrap();
-    let host = Host {
+    Host {
         keychain,
         address,
         lists: BTreeMap::new(),
-    };
-    (host, port)
+    }
 }
 
 /// Creates services, each with a network of its own. Returns the time at which the first service was created.

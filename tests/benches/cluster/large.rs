@@ -14,6 +14,8 @@ const QUIET: Duration = Duration::from_millis(4_500);
 const FAILOVER_GOAL: Duration = Duration::from_secs(10);
 /// Interval between two looks at the agents.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
+/// Pause between two writes while the agents return.
+const WRITE_EVERY: Duration = Duration::from_millis(250);
 
 /// The size of a cluster.
 #[derive(Clone, Copy)]
@@ -99,11 +101,10 @@ async fn measure(daemons: &mut [Daemon], size: Size, figures: &mut Figures) -> R
             "file descriptors of the leader",
             files / files_max,
         ),
-        // A session, a port, and after an election a second connection.
         (
             "agents_by_bench_files",
             "file descriptors of this bench",
-            f64::from(size.agents) * 3.0 / files_max,
+            f64::from(size.agents) / files_max,
         ),
         (
             "agents_by_memory",
@@ -187,8 +188,11 @@ async fn fail_over(
     // The killed manager stays down while the others are asked.
     daemons.swap(0, leader);
     let mut client = daemons[1].control().await;
-    let counts =
-        || [&crowd.received, &crowd.sessions, &crowd.connections].map(|count| count.load(Ordering::Relaxed));
+    let counts = || {
+        [&crowd.received, &crowd.sessions, &crowd.connections, &crowd.calls]
+            .map(|count| count.load(Ordering::Relaxed))
+    };
+    crowd.ends.lock().unwrap().clear();
     let cpu_before = Vec::from_iter(daemons.iter().map(Daemon::cpu_s));
     let (before, cpu, killed) = (counts(), CpuTime::now(), Instant::now());
     daemons[0].kill();
@@ -201,19 +205,27 @@ async fn fail_over(
         tokio::time::sleep(LOOK_EVERY).await;
     }
     let written = killed.elapsed();
+    let (mut slowest, mut failed) = (Duration::ZERO, 0u32);
     let served = loop {
         let (count, last) = crowd.served_since(killed);
         if count == size.agents as usize {
             break last - killed;
         }
         if killed.elapsed() > LIMIT {
+            print_ends(crowd);
             return Err(format!("only {count} agents are served after {LIMIT:?}"));
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        attempt += 1;
+        let asked = Instant::now();
+        failed += u32::from(client.create(config(format!("after{attempt}"))).await.is_err());
+        slowest = slowest.max(asked.elapsed());
+        tokio::time::sleep(WRITE_EVERY).await;
     };
     let (busy, after, took) = (cpu.busy_since(), counts(), served.max(written));
     let next = 1 + leader_of(&daemons[1..]).await;
     let (peak, own_cpu) = (daemons[next].peak_mb(), daemons[next].cpu_s() - cpu_before[next]);
+    let states = daemons[next].cli(&["node", "ls", "--filter", "role=worker", "--format", "{{.Status}}"]);
+    let missed = states.lines().filter(|state| *state != "Ready").count();
     daemons[0].restart();
     println!(
         "  leader killed: a write after {written:.1?}, all agents served after {served:.1?}, in {} connections, {} sessions and {:.0} MB; \
@@ -222,13 +234,27 @@ async fn fail_over(
         after[1] - before[1],
         (after[0] - before[0]) as f64 / 1e6
     );
+    println!(
+        "  meanwhile: slowest write {slowest:.1?}, {failed} writes failed, {} agents called; {missed} agents are not Ready",
+        after[3] - before[3]
+    );
+    print_ends(crowd);
     figures.extend([
+        ("failover_connections", (after[2] - before[2]) as f64),
+        ("failover_slowest_write_s", slowest.as_secs_f64()),
         ("failover_s", took.as_secs_f64()),
         ("failover_write_s", written.as_secs_f64()),
         ("new_leader_peak_mb", peak),
         ("new_leader_cpu_s", own_cpu),
     ]);
     Ok(took)
+}
+
+fn print_ends(crowd: &Crowd) {
+    println!("  sessions and attempts that ended:");
+    for (reason, count) in crowd.ends.lock().unwrap().iter() {
+        println!("    {count}: {reason}");
+    }
 }
 
 fn meminfo(name: &str) -> f64 {

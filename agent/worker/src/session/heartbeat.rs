@@ -7,7 +7,7 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use agent_core::heartbeats::HeartbeatTracker;
-use agent_core::session_timing::{connect_limit, session_over};
+use agent_core::session_timing::{connect_limit, own_period, session_over};
 use futures::stream::{FuturesUnordered, StreamExt};
 use model::Timestamp;
 use model::object::PortInUse;
@@ -46,8 +46,8 @@ struct FinishedHeartbeat {
     reply: Result<w::HeartbeatReply, Status>,
 }
 
-fn period(ns: u64) -> Duration {
-    Duration::from_nanos(ns).max(PERIOD_MIN)
+fn period(ns: u64, lease: Option<Duration>) -> Duration {
+    own_period(Duration::from_nanos(ns), lease).max(PERIOD_MIN)
 }
 
 /// The time of the next heartbeat. It differs by up to 10 % from the period, so that agents do not send at the same
@@ -84,7 +84,8 @@ pub(super) async fn run(
     let mut volume_reports = VOLUME_REPORTS;
     let mut routes = context.network.routes.subscribe();
     let mut route_reports = ROUTE_REPORTS;
-    let mut tracker = HeartbeatTracker::new(period(period_ns), boottime());
+    let mut lease = context.leases.shortest();
+    let mut tracker = HeartbeatTracker::new(period(period_ns, *lease.borrow()), boottime());
     let ManagerSession { client, session, .. } = session;
     let mut connections = vec![client];
     let mut turn = 0;
@@ -102,8 +103,9 @@ pub(super) async fn run(
             Some(heartbeat) = waiting.next() => {
                 match heartbeat.reply {
                     Ok(reply) => {
-                        due = corrected(due, tracker.period(), period(reply.heartbeat_ns));
-                        tracker.answered(heartbeat.sent, period(reply.heartbeat_ns));
+                        let period = period(reply.heartbeat_ns, *lease.borrow());
+                        due = corrected(due, tracker.period(), period);
+                        tracker.answered(heartbeat.sent, period);
                         context.contact.heard(heartbeat.sent);
                         context.usage.set_asked(reply.measure);
                         context.network.keys.set_all_hear(reply.all_hear);
@@ -131,6 +133,8 @@ pub(super) async fn run(
                 connections.extend(connection);
                 !has_failed_to_open
             }
+            // A new lease cannot wait for the end of a long period.
+            Ok(()) = lease.changed() => own_period(tracker.period(), *lease.borrow()) < tracker.period(),
             Ok(()) = ports_in_use.changed() => {
                 ports_changed = true;
                 true

@@ -46,10 +46,18 @@ const CROWD_MIN: usize = 400;
 /// The leader of a cluster with up to so many nodes calls them at once.
 const CALLED_AT_ONCE: usize = 1_000;
 
-/// Whether a new leader waits another [`CROWD_LOOK`] before it calls the nodes. `arrived` is the number of registrations in the last
-/// one, if there was one. Nodes whose connection broke come by themselves, and a call would cost each of them one more TLS handshake.
-pub fn waits_for_crowd(nodes: usize, arrived: Option<usize>) -> bool {
-    nodes > CALLED_AT_ONCE && arrived.is_none_or(|arrived| arrived >= CROWD_MIN)
+/// Whether a new leader waits another [`CROWD_LOOK`] before it calls the nodes. `arrived` has the number of registrations in each look
+/// so far. Nodes whose connection broke come by themselves, and a call would cost each of them one more TLS handshake. One poor look
+/// does not end a crowd, because the leader may have been busy.
+pub fn waits_for_crowd(nodes: usize, arrived: &[usize]) -> bool {
+    let recent = arrived.iter().rev().take(2).max();
+    nodes > CALLED_AT_ONCE && recent.is_none_or(|arrived| *arrived >= CROWD_MIN)
+}
+
+/// Time in which all running nodes register with a new leader and report their images.
+pub fn return_time(nodes: usize) -> Duration {
+    const LEAST: Duration = Duration::from_secs(5);
+    LEAST.max(heartbeat_for(Duration::ZERO, nodes) / 2)
 }
 
 /// Pause between two checks of all nodes while they register, so that these checks take the same small share of a CPU in any cluster.
@@ -669,13 +677,26 @@ mod tests {
     }
 
     #[test]
+    fn nodes_that_wait_in_line_are_back_long_before_they_count_as_down() {
+        for (nodes, seconds) in [(1_000, 5), (5_000, 25), (10_000, 50)] {
+            assert_eq!(return_time(nodes).as_secs(), seconds);
+            assert!(
+                return_time(nodes) * 10 < grace(heartbeat_for(BEAT, nodes)),
+                "{nodes}"
+            );
+        }
+    }
+
+    #[test]
     fn a_new_leader_delays_its_calls_only_while_a_crowd_registers() {
         for (name, nodes, arrived, waits) in [
-            ("a small cluster", 1_000, None, false),
-            ("a large cluster, before the first count", 1_001, None, true),
-            ("a crowd registers", 1_001, Some(400), true),
-            ("the crowd has passed", 1_001, Some(399), false),
-            ("no node has noticed the change", 10_000, Some(0), false),
+            ("a small cluster", 1_000, &[][..], false),
+            ("a large cluster, before the first count", 1_001, &[], true),
+            ("a crowd registers", 1_001, &[400], true),
+            ("too few for a crowd", 1_001, &[399], false),
+            ("the leader was busy", 1_001, &[400, 0], true),
+            ("the crowd has passed", 1_001, &[400, 399, 399], false),
+            ("no node has noticed the change", 10_000, &[0], false),
         ] {
             assert_eq!(waits_for_crowd(nodes, arrived), waits, "{name}");
         }

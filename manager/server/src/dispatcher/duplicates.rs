@@ -72,7 +72,9 @@ impl Duplicates {
             Some(keychain.run())
         } else {
             let mut granted = self.granted.lock();
-            granted.retain(|node, _| state.node(*node).is_some());
+            if granted.len() > state.node_count() {
+                granted.retain(|node, _| state.node(*node).is_some());
+            }
             granted.get(&node.id).copied()
         };
         let left = duplicate::left_behind(&state, node, newcomer, last_run);

@@ -9,6 +9,7 @@ use manager_core::access::{ImageQuestion, base_questions, image_questions};
 use manager_core::admit::{Pinning, ResolveImage};
 use manager_core::images::downloads::{BlobSource, Downloads};
 use manager_core::images::{HeldImage, Inventory, InventoryError, needed, sources};
+use manager_core::nodes::node_health::return_time;
 use manager_core::{Refusal, State, Txn};
 use model::object::NodeState;
 use model::spec::{IMAGE_MAX, ImageId, ServiceSpec};
@@ -21,9 +22,6 @@ use tonic::Status;
 use super::Sessions;
 use crate::raft::Log;
 
-/// Time in which all nodes report their images to a new leader. Before the end of this time, an image that no node has
-/// reported may still exist.
-const REPORTS_COMPLETE: Duration = Duration::from_secs(5);
 /// Shortest time between two searches for images that need a second copy. A search visits all services.
 const SPARES_EVERY: Duration = Duration::from_secs(1);
 
@@ -104,10 +102,15 @@ impl ClusterImages {
         })
     }
 
+    /// Whether this leader is so new that an image may exist although no node has reported it.
+    fn awaits_reports(&self, state: &State) -> bool {
+        self.sessions.uptime() < self.sessions.nodes().watch.since() + return_time(state.node_count())
+    }
+
     /// Returns the IDs of the images of which a node should fetch the second copy.
     pub(crate) fn spares_for(&self, node: NodeId) -> Vec<String> {
         let (state, now) = (self.log.read(), self.sessions.uptime());
-        let is_early = now < self.sessions.nodes().watch.since() + REPORTS_COMPLETE;
+        let is_early = self.awaits_reports(&state);
         // A heartbeat does not wait for the search of another one.
         let Some(mut spares) = self.spares.try_lock() else {
             return Vec::new();
@@ -179,9 +182,9 @@ impl ClusterImages {
         let blob = request.digest.parse::<ImageId>();
         let blob = blob.map_err(|e| Status::invalid_argument(e.to_string()))?;
         let failed: Vec<NodeId> = request.failed.iter().filter_map(|n| n.parse().ok()).collect();
-        let active = self.sessions.active_nodes();
         let now = self.sessions.uptime();
-        let source = (self.downloads.lock()).claim(blob, node, &failed, now, |node| active.contains(&node));
+        let source =
+            (self.downloads.lock()).claim(blob, node, &failed, now, |node| self.sessions.is_active(node));
         let holder = match source {
             BlobSource::Registry => None,
             BlobSource::Node(holder) => self.log.read().node(holder).map(|n| wire::ImageSource {
@@ -215,15 +218,14 @@ impl ClusterImages {
             self.inventory.lock().record_platforms(digest, platforms);
         }
         let state = self.log.read();
-        let active = self.sessions.active_nodes();
         let found = (state.node(node)).and_then(|asking| {
-            (self.inventory.lock()).resolve_for(asking, reference, |id| active.contains(&id))
+            (self.inventory.lock()).resolve_for(asking, reference, |id| self.sessions.is_active(id))
         });
         let found = found.ok_or_else(|| {
             let short: String = reference.chars().take(IMAGE_MAX).collect();
             let inventory = self.inventory.lock();
             let mut ready = state.nodes().filter(|n| n.status.state == NodeState::Ready);
-            if self.sessions.uptime() < self.sessions.nodes().watch.since() + REPORTS_COMPLETE && ready.any(|n| !inventory.has_heard(n.id)) {
+            if self.awaits_reports(&state) && ready.any(|n| !inventory.has_heard(n.id)) {
                 return Status::unavailable(format!(
                     "this manager has just become the leader, and not all nodes have reported their images yet: ask again for {short}"
                 ));

@@ -45,11 +45,11 @@ async fn announce(sessions: &Sessions, term: u64) {
         tokio::time::sleep(RETRY).await;
     }
     sessions.wait_until_ready(term).await;
-    let (mut registered, mut arrived) = (0, None);
-    while waits_for_crowd(log.read().node_count(), arrived) {
+    let (mut registered, mut arrived) = (0, Vec::new());
+    while waits_for_crowd(log.read().node_count(), &arrived) {
         tokio::time::sleep(CROWD_LOOK).await;
         let now = sessions.nodes().sessions.len();
-        arrived = Some(now.saturating_sub(registered));
+        arrived.push(now.saturating_sub(registered));
         registered = now;
     }
     let nodes: Vec<NodeId> = (log.read().nodes())

@@ -375,6 +375,11 @@ impl Sessions {
         active.map(|(id, _)| *id).collect()
     }
 
+    /// Whether a node is one of [`Self::active_nodes`].
+    pub(super) fn is_active(&self, node: NodeId) -> bool {
+        self.nodes().sessions.get(&node).is_some_and(|s| !s.leaving)
+    }
+
     /// Wakes the assignment streams of some nodes.
     pub(super) fn wake(&self, those: &BTreeSet<NodeId>) {
         if those.is_empty() {
