@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use super::{
-    Autoscale, Companion, ContainerSpec, Dependency, EndpointSpec, Labels, LogDriver, Mount,
-    NetworkAttachment, OnDisconnect, Placement, Protocol, Rebalance, Resources, RestartPolicy, Schedule,
-    UpdateConfig, UpdateOrder,
+    Autoscale, Companion, ContainerSpec, Dependency, DependencyCondition, EndpointSpec, Labels, LogDriver,
+    Mount, NetworkAttachment, OnDisconnect, Placement, Protocol, Rebalance, Resources, RestartPolicy,
+    Schedule, UpdateConfig, UpdateOrder,
 };
 
 /// Label of a job that runs one command beside a service of its stack. The value is the name of that service.
@@ -101,6 +101,19 @@ impl ServiceSpec {
             && !config.progress_deadline.is_zero()
             && restart.condition != super::RestartCondition::None
             && restart.max_attempts == 0
+    }
+
+    /// Whether this service waits for the completion of the service `name`.
+    pub fn awaits(&self, name: &str) -> bool {
+        let mut needs = self.task.depends_on.iter();
+        needs.any(|on| on.service == name && on.condition == DependencyCondition::Completed)
+    }
+
+    /// Whether a start or an update would repeat work: the service has no schedule, and it is a job, has completed, or one of the
+    /// `others` awaits it.
+    pub fn runs_once<'a>(&self, has_completed: bool, mut others: impl Iterator<Item = &'a Self>) -> bool {
+        self.schedule.is_none()
+            && (self.mode.is_job() || has_completed || others.any(|other| other.awaits(&self.name)))
     }
 
     /// The service beside which this job runs one command. Such a job belongs to its stack, but not to the stack's files or history.

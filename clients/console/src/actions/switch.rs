@@ -75,7 +75,7 @@ pub(super) async fn start_form(daemon: &Daemon, order: &ActionOrder) -> Result<M
     let runs_once = |service: &Service| {
         counted
             .iter()
-            .any(|own| own.service.id == service.id && own.runs_once())
+            .any(|own| own.service.id == service.id && own.runs_once(&counted))
     };
     Ok(html! { @for service in &services { p { label {
         input type="checkbox" name="service" value=(service.spec.name) checked[!runs_once(service)];

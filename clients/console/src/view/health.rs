@@ -58,12 +58,13 @@ impl CountedService {
         self.service.job.is_none() && self.status.running + done < self.status.desired
     }
 
-    /// Whether a start would repeat work: it is a job without a schedule, or all its tasks have completed by themselves.
-    pub(crate) fn runs_once(&self) -> bool {
+    /// Whether a start would repeat work. `stack` has the services of its stack.
+    pub(crate) fn runs_once(&self, stack: &[Self]) -> bool {
         let is_done = self
             .tally
             .is_some_and(|tally| tally.completed >= tally.total.max(1));
-        self.service.spec.schedule.is_none() && (self.service.spec.mode.is_job() || is_done)
+        let others = stack.iter().map(|other| &*other.service.spec);
+        self.service.spec.runs_once(is_done, others)
     }
 
     /// The tone and the word for the service.

@@ -36,7 +36,7 @@ fn state(services: &[CountedService]) -> Markup {
         .iter()
         .filter(|counted| counted.health().0 < Tone::Busy)
         .count();
-    let lasting = || services.iter().filter(|counted| !counted.runs_once());
+    let lasting = || services.iter().filter(|counted| !counted.runs_once(services));
     let stopped = lasting().filter(|counted| counted.service.is_stopped).count();
     match services.iter().map(|counted| counted.health().0).min() {
         Some(tone @ (Tone::Bad | Tone::Warn)) => {

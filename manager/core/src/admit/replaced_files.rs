@@ -3,10 +3,7 @@
 use model::access::{Rights, Role};
 use model::ids::IdSource;
 use model::object::{Key, Object, Service};
-use model::spec::{
-    FileSpec, LOGIN_PREFIX, Reading, RestartCondition, SecretSpec, ServiceSpec, UNLOADED_LABEL,
-};
-use model::task_state::TaskState;
+use model::spec::{FileSpec, LOGIN_PREFIX, Reading, SecretSpec, ServiceSpec, UNLOADED_LABEL};
 use model::{ConfigId, Level, SecretId, Timestamp};
 
 use super::secrets_and_configs::deploy;
@@ -15,7 +12,7 @@ use super::{Admitted, Refusal, check_version, dependencies, level, manual_files,
 use crate::network::routes::authorities;
 use crate::orchestrate::copied_mounts::REPLACED_LABEL;
 use crate::orchestrate::is_paused_by_failure;
-use crate::state::migrations::is_awaited;
+use crate::state::migrations::runs_once;
 use crate::state::{Kind, Scratch, State, references_of_service, stack_of_service};
 use crate::txn::{StackChange, StackVerdict};
 
@@ -181,24 +178,13 @@ fn obstacle_of_secret(state: &State, secret: &SecretSpec) -> Option<&'static str
     }
 }
 
-/// Whether a service is meant to run once for each deploy, or has done so.
-fn is_single_run(state: &State, user: &Service) -> bool {
-    let tasks = || state.tasks_of_service(user.id);
-    let has_completed = !user.is_stopped
-        && user.spec.task.restart.condition != RestartCondition::Any
-        && tasks().any(|task| user.is_current(task) && task.status.state == TaskState::Complete)
-        && !tasks().any(|task| task.is_live());
-    user.spec.schedule.is_none()
-        && (user.spec.mode.is_job() || is_awaited(state, &user.spec.name) || has_completed)
-}
-
 /// Why a service keeps its version of a file of `stack`, and how it gets the new one.
 fn reason_to_keep(state: &State, user: &Service, stack: Option<&str>) -> Option<&'static str> {
     if stack_of_service(user) != stack {
         Some(
             "they are not in the same stack: deploy its stack, or remove and add the file with `rswarm service update`",
         )
-    } else if user.spec.one_off_of().is_some() || is_single_run(state, user) {
+    } else if runs_once(state, user) {
         Some("an update would run this job again: its next deploy updates it")
     } else if user.rollout_waits() && !is_paused_by_failure(user) {
         Some("its rollout waits for you: end the rollout, and replace the content again")
@@ -275,7 +261,7 @@ fn update_users(
 
 #[cfg(test)]
 mod tests {
-    use model::spec::{FileTarget, Labels, STACK_LABEL, SecretRef, ServiceMode, StackSpec};
+    use model::spec::{FileTarget, Labels, RestartCondition, STACK_LABEL, SecretRef, ServiceMode, StackSpec};
 
     use super::*;
     use crate::admit::{create_file, create_service, deploy_stack, rollback_service};

@@ -20,7 +20,7 @@ use super::{
 use crate::network::routes::authorities;
 use crate::orchestrate::shortfall::{has_ended, has_failed_for_good};
 use crate::orchestrate::{is_paused_by_failure, lost_restart, names_other_restart, revision, stop_timeout};
-use crate::state::migrations::{interrupted_by, is_awaited, keeps_crashing};
+use crate::state::migrations::{interrupted_by, is_awaited};
 use crate::state::{
     Kind, Scratch, State, is_used_by_handover, references_of_service, refers_to, user_of_object,
 };
@@ -224,35 +224,33 @@ pub fn deploy_stack_in_its_reading(
 /// Checks a deploy of the stack `name` that a user sends. A preview only warns, and a commit waits instead.
 ///
 /// # Errors
-/// [`Refusal`] if it replaces a running service of a Compose project whose completion another one awaits.
-pub fn check_migrations_go_on(
-    state: &State,
-    name: &str,
-    deploy: &Admitted,
-    now: Timestamp,
-) -> Result<(), Refusal> {
-    if state
-        .stack(name)
-        .is_none_or(|stack| stack.reading() != Reading::Compose)
-        || state.release(name).is_some()
-    {
+/// [`Refusal`] if it interrupts a migration. A retry counts too, because nothing tells whether it will fail again.
+pub fn check_migrations_go_on(state: &State, name: &str, deploy: &Admitted) -> Result<(), Refusal> {
+    // Manifests await only hooks, which the steps of a deploy put in order.
+    let Some(stack) = state.stack(name).filter(|_| state.release(name).is_none()) else {
         return Ok(());
-    }
+    };
     // A removal is asked for, as by `down SERVICE`.
     let changes = deploy
         .txn
         .actions
         .iter()
         .filter(|action| matches!(action, Action::Put(_)));
-    let mut cut = changes.filter_map(|action| interrupted_by(state, action));
-    let Some(job) = cut.find(|job| is_awaited(state, &job.spec.name) && !keeps_crashing(state, job, now))
+    let cut = changes.flat_map(|action| interrupted_by(state, action));
+    let Some(job) = cut
+        .map(|job| job.spec.name.as_str())
+        .find(|job| is_awaited(state, job))
     else {
         return Ok(());
     };
-    let job = job.spec.name.as_str();
     let key = job.strip_prefix(&format!("{name}_")).unwrap_or(job);
+    let way_out = match stack.reading() {
+        Reading::Compose => format!("compose -p {name} stop {key}"),
+        // `stack deploy` starts no stopped service.
+        Reading::Swarm => format!("service rm {job}"),
+    };
     Err(Refusal::not_now(format!(
-        "stack {name} was not changed: service {job} has not finished its run, and this deploy would interrupt it. Deploy again after its end. If it hangs, first run `rswarm compose -p {name} stop {key}`, and check its data for half-done work"
+        "stack {name} was not changed: service {job} has not finished its run, and this deploy would interrupt it. Deploy again after its end. If it hangs or keeps failing, first run `rswarm {way_out}`, and check its data for half-done work"
     )))
 }
 
@@ -336,16 +334,18 @@ impl<'a> StackUpdate<'a> {
         let txn = self.scratch.into_txn();
         self.warnings
             .extend(super::returning_files::warnings(self.state, &txn));
+        let cut = txn
+            .actions
+            .iter()
+            .flat_map(|action| interrupted_by(self.state, action));
+        // A deploy waits for a hook.
+        let cut = cut.filter(|job| deploys && !self.state.is_hook(job));
+        for job in BTreeSet::from_iter(cut.map(|job| &job.spec.name)) {
+            self.warnings.push(format!(
+                "service {job} has not finished its run, and this change interrupts it: check its data for half-done work"
+            ));
+        }
         for action in &txn.actions {
-            // A deploy waits for a hook.
-            if let Some(job) =
-                interrupted_by(self.state, action).filter(|job| deploys && !self.state.is_hook(job))
-            {
-                self.warnings.push(format!(
-                    "service {} has not finished its run, and this change interrupts it: check its data for half-done work",
-                    job.spec.name
-                ));
-            }
             if let Action::Delete(key) = action {
                 service::check_no_held_slot(self.state, *key)?;
             }

@@ -13,7 +13,7 @@ use model::{ServiceId, TaskId, Timestamp};
 use crate::nodes::node_health::UnregisteredNodes;
 use crate::plan::{Dirty, plan};
 use crate::state::State;
-use crate::state::migrations::runs_once;
+use crate::state::migrations::is_awaited;
 use crate::txn::{Action, Entry, Txn};
 
 /// Maximum work for one preview, counted in tasks that the planner looks at. This is a few seconds.
@@ -196,7 +196,9 @@ impl Simulation {
         let state = match task.desired {
             DesiredState::Ready => TaskState::Ready,
             DesiredState::Running if task.status.state < TaskState::Running => TaskState::Running,
-            DesiredState::Running if runs_once(&self.state, task) => TaskState::Complete,
+            DesiredState::Running if task.iteration > 0 || is_awaited(&self.state, &task.service_name) => {
+                TaskState::Complete
+            }
             DesiredState::Running => return None,
             DesiredState::Shutdown | DesiredState::Remove => TaskState::Shutdown,
         };

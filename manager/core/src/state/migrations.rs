@@ -1,67 +1,72 @@
 //! What deploys and rollbacks mean for the services that run once.
 
-use std::time::Duration;
-
-use model::Timestamp;
-use model::object::{DeployResult, Key, Object, RevisionKind, Service, Stack, Task};
-use model::spec::DependencyCondition;
-use model::task_state::TaskState;
+use model::object::{DeployResult, Key, Object, RevisionKind, Service, Stack};
 
 use super::{State, stack_of_service};
 use crate::txn::Action;
 
-/// Covers late reports, and failures that take no measurable time.
-const RETRY_MARGIN: Duration = Duration::from_secs(5);
-
-/// Whether a task is meant to end: it belongs to a job, or another service waits for its completion.
-pub(crate) fn runs_once(state: &State, task: &Task) -> bool {
-    task.iteration > 0 || is_awaited(state, &task.service_name)
+fn dependents<'a>(state: &'a State, name: &str) -> Vec<&'a Service> {
+    let ids = state.dependents(name).into_iter();
+    ids.filter_map(|id| Some(&**state.service(id)?)).collect()
 }
 
-/// Whether another service waits for the completion of the service `name`.
+/// Applies [`model::spec::ServiceSpec::runs_once`] to a stored service.
+pub(crate) fn runs_once(state: &State, service: &Service) -> bool {
+    let completion = service.completion(state.tasks_of_service(service.id).map(|task| &**task));
+    let others = dependents(state, &service.spec.name)
+        .into_iter()
+        .map(|other| &*other.spec);
+    service
+        .spec
+        .runs_once(completion.is_some_and(|(done, all)| done >= all.max(1)), others)
+}
+
+/// Whether a service is a migration: another one waits for its completion.
 pub(crate) fn is_awaited(state: &State, name: &str) -> bool {
-    let dependents = state.dependents(name).into_iter();
-    let mut wishes = (dependents.filter_map(|id| state.service(id))).flat_map(|s| &s.spec.task.depends_on);
-    wishes.any(|d| d.service == name && d.condition == DependencyCondition::Completed)
+    dependents(state, name)
+        .iter()
+        .any(|other| other.spec.awaits(name))
 }
 
-/// Jobs with a schedule do not count, because they may never rest.
+/// Whether a service that runs once is at work.
 pub(crate) fn has_unfinished_run(state: &State, service: &Service) -> bool {
-    service.spec.schedule.is_none()
-        && (state.tasks_of_service(service.id)).any(|t| t.is_live() && t.is_running() && runs_once(state, t))
+    state
+        .tasks_of_service(service.id)
+        .any(|t| t.is_live() && t.is_running())
+        && runs_once(state, service)
 }
 
-/// Whether each running task repeats failed attempts, and has not clearly outlasted them. Such a run may never end.
-pub(crate) fn keeps_crashing(state: &State, job: &Service, now: Timestamp) -> bool {
-    let length = |task: &Task, end: Timestamp| task.running_at.map_or(Duration::ZERO, |from| end.since(from));
-    let mut running = state
-        .tasks_of_service(job.id)
-        .filter(|t| t.is_live() && t.is_running());
-    running.all(|retry| {
-        state.tasks_of_slot(job.id, retry.slot).any(|old| {
-            old.status.state == TaskState::Failed
-                && (old.spec_version, old.iteration) == (retry.spec_version, retry.iteration)
-                && length(retry, now) <= length(old, old.over_at()) * 2 + RETRY_MARGIN
-        })
-    })
+fn ends_tasks(old: &Service, new: Option<&Service>) -> bool {
+    new.is_none_or(|new| !old.spec.task.runs_like(&new.spec.task))
 }
 
-/// Whether the change of a service to `new`, or its removal, ends a run before its completion.
+/// Whether the change of a service to `new`, or its removal, ends its run before the completion.
 pub(super) fn cuts_run(state: &State, old: &Service, new: Option<&Service>) -> bool {
-    new.is_none_or(|new| !old.spec.task.runs_like(&new.spec.task)) && has_unfinished_run(state, old)
+    ends_tasks(old, new) && has_unfinished_run(state, old)
 }
 
-/// The service whose run an action ends before its completion.
-pub(crate) fn interrupted_by<'a>(state: &'a State, action: &Action) -> Option<&'a Service> {
+/// The services that run once, and lose their running tasks or a working dependency in their stack by an action.
+pub(crate) fn interrupted_by<'a>(state: &'a State, action: &Action) -> Vec<&'a Service> {
     let (id, new) = if let Action::Put(Object::Service(new)) = action {
         (new.id, Some(&**new))
     } else if let Action::Delete(Key::Service(id)) = action {
         (*id, None)
     } else {
-        return None;
+        return Vec::new();
     };
-    let old: &Service = state.service(id)?;
-    cuts_run(state, old, new).then_some(old)
+    let Some(old) = state.service(id).filter(|old| ends_tasks(old, new)) else {
+        return Vec::new();
+    };
+    let mut affected = vec![&**old];
+    // A job may be waiting for the repair of its database.
+    if state.tasks_of_service(id).any(|t| t.is_ready()) {
+        let is_of_stack = |job: &&Service| {
+            stack_of_service(job) == stack_of_service(old) && job.spec.one_off_of().is_none()
+        };
+        affected.extend(dependents(state, &old.spec.name).into_iter().filter(is_of_stack));
+    }
+    affected.retain(|job| has_unfinished_run(state, job));
+    affected
 }
 
 /// Whether all services of a revision have worked, so that its migrations have completed once.

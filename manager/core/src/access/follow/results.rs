@@ -139,7 +139,7 @@ pub fn must_wait(state: &State, service: &str) -> bool {
 /// A migration that is killed leaves half of its work.
 fn check_no_run_is_cut(state: &State, seen: &Follow, actions: &[Action]) -> Result<(), Refusal> {
     for action in actions {
-        if let Some(old) = interrupted_by(state, action) {
+        if let Some(old) = interrupted_by(state, action).first() {
             let command = if seen.is_service() {
                 "service update --image"
             } else {

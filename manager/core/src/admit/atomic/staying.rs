@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use model::object::{DeployResult, Object, ObjectKind, Service, Stack, Task};
-use model::spec::{DependencyCondition, Route, ServiceMode, ServiceSpec};
+use model::spec::{Route, ServiceMode, ServiceSpec};
 use model::standing::has_failed;
 use model::task_state::{DesiredState, TaskState};
 
@@ -103,13 +103,10 @@ impl StackParting {
             replaced.retain(|s| s.spec.name != old.spec.name || !old.spec.task.runs_like(&s.spec.task));
         }
         let specs = Vec::from_iter(at(target).chain(at(u64::MAX)).filter_map(Service::of));
-        let needs = specs.iter().flat_map(|s| &s.spec.task.depends_on);
-        let awaited = needs.filter(|on| on.condition == DependencyCondition::Completed);
-        let awaited = BTreeSet::from_iter(awaited.map(|on| on.service.as_str()));
         let services = Vec::from_iter(
             changes
                 .iter()
-                .filter_map(|c| UndoneService::of(state, c, &awaited, &later)),
+                .filter_map(|c| UndoneService::of(state, c, &specs, &later)),
         );
         let releases = (target + 1..=revision).filter_map(|number| stack.release_at(number));
         let hooks = Vec::from_iter(releases.flat_map(|r| &r.before_upgrade).cloned());
@@ -210,7 +207,7 @@ impl UndoneService {
     fn of(
         state: &State,
         change: &Change,
-        awaited: &BTreeSet<&str>,
+        others: &[Arc<Service>],
         later: &BTreeSet<ObjectName>,
     ) -> Option<Self> {
         let (old, new) = (
@@ -225,8 +222,8 @@ impl UndoneService {
         let has_completed =
             tasks.iter().all(|t| !t.is_live()) && tasks.iter().any(|t| t.status.state == TaskState::Complete);
         let is_job = old.iter().chain(&new).any(|s| {
-            s.spec.schedule.is_none()
-                && (s.spec.mode.is_job() || has_completed || awaited.contains(name.as_str()))
+            s.spec
+                .runs_once(has_completed, others.iter().map(|other| &*other.spec))
         });
         Some(Self {
             name,

@@ -268,22 +268,58 @@ fn project(step: &str) -> StackSpec {
 }
 
 #[test]
-fn a_crashing_migration_can_be_replaced_until_a_retry_outlasts_the_failures() {
+fn the_retry_of_a_migration_is_guarded_until_a_user_stops_it() {
     let (mut sim, mut first) = (Sim::new(1), project("a,a,job,runs:brief"));
     sim.write_at(Level::OURS);
     first.services[0].task.restart.condition = model::spec::RestartCondition::OnFailure;
     let made = admit::deploy_stack(&sim.state, first, true, sim.now, &mut sim.ids);
     sim.commit(made.unwrap().txn);
     sim.run(15);
-    let mut guards_long_retry = false;
-    for _ in 0..30 {
-        sim.run(1);
+    let is_refused = |sim: &mut Sim| {
         let next = admit::deploy_stack(&sim.state, project("a,b,job"), true, sim.now, &mut sim.ids).unwrap();
-        let check = |now| admit::check_migrations_go_on(&sim.state, "shop", &next, now);
-        check(sim.now).unwrap();
-        guards_long_retry |= check(sim.now + Duration::from_secs(30)).is_err();
+        admit::check_migrations_go_on(&sim.state, "shop", &next).is_err()
+    };
+    assert!((0..30).any(|_| {
+        sim.run(1);
+        is_refused(&mut sim)
+    }));
+    sim.admit(admit::switch_services(
+        &sim.state,
+        &["shop_job".into()],
+        admit::Switch::Stop,
+        sim.now,
+    ));
+    for _ in 0..10 {
+        sim.run(2);
+        assert!(!is_refused(&mut sim));
     }
-    assert!(guards_long_retry);
+}
+
+#[test]
+fn a_stack_file_of_swarm_replaces_neither_a_running_migration_nor_its_dependency() {
+    let deploy = |sim: &mut Sim, step: &str| {
+        let mut stack = files(step);
+        stack.services[0].task.depends_on = vec![Dependency {
+            service: "shop_web".into(),
+            ..Dependency::default()
+        }];
+        admit::deploy_stack(&sim.state, stack, true, sim.now, &mut sim.ids).unwrap()
+    };
+    let mut sim = Sim::new(1);
+    sim.write_at(Level::OURS);
+    let first = deploy(&mut sim, "a,a,job,runs:a");
+    sim.commit(first.txn);
+    sim.run(30);
+    for (step, is_refused) in [
+        ("a,a,job", true),
+        ("b,a,job,runs:a", true),
+        ("a,a,job,runs:a,three", false),
+    ] {
+        let next = deploy(&mut sim, step);
+        let refusal = admit::check_migrations_go_on(&sim.state, "shop", &next).err();
+        let found = refusal.map(|why| why.to_string().contains("service rm shop_job`"));
+        assert_eq!(found, is_refused.then_some(true), "{step}");
+    }
 }
 
 #[test]
@@ -301,7 +337,7 @@ fn a_deploy_of_a_project_replaces_no_running_migration() {
         sim.commit(made.unwrap().txn);
         sim.run(30);
         let next = admit::deploy_stack(&sim.state, project(second), true, sim.now, &mut sim.ids);
-        let refusal = admit::check_migrations_go_on(&sim.state, "shop", &next.unwrap(), sim.now).err();
+        let refusal = admit::check_migrations_go_on(&sim.state, "shop", &next.unwrap()).err();
         let found = refusal.map(|why| why.to_string().contains("compose -p shop stop job`"));
         assert_eq!(found, is_refused.then_some(true), "{first} {second}");
     }
