@@ -166,9 +166,9 @@ fn way_back_of<'a>(
     let number = target.number;
     let parting = StackParting::new(state, stack, number, record.revision);
     // It may be a hotfix, or have withdrawn a secret.
-    if let Some(success) = parting.undone_success(state, stack, number, record.revision) {
+    if let Some(other) = parting.undone_revision(state, stack, number, record.revision) {
         return Err(format!(
-            "that would undo revision {success}, which has succeeded: see `rswarm stack rollback --dry-run --to {number} {}`",
+            "that would undo revision {other} too: see `rswarm stack rollback --dry-run --to {number} {}`",
             stack.name
         ));
     }

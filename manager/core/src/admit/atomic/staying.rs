@@ -3,7 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use model::object::{DeployResult, Object, ObjectKind, Service, Stack, Task};
+use model::object::{
+    DeployRecord, DeployResult, Key, Object, ObjectKind, RevisionKind, Service, Stack, StackRevision, Task,
+};
 use model::spec::{Route, ServiceMode, ServiceSpec};
 use model::standing::has_failed;
 use model::task_state::{DesiredState, TaskState};
@@ -148,8 +150,8 @@ impl StackParting {
         }
     }
 
-    /// The last revision after `target` and before `revision` that has succeeded, and of which a change would go back.
-    pub(super) fn undone_success(
+    /// The last revision after `target` and before `revision` that must last, and of which a change would go back.
+    pub(super) fn undone_revision(
         &self,
         state: &State,
         stack: &Stack,
@@ -160,15 +162,22 @@ impl StackParting {
         let found = all.rfind(|(r, changes)| {
             (target + 1..revision).contains(&r.number)
                 && !r.is_automatic
-                && stack
-                    .result(r.number)
-                    .is_some_and(|own| own.result == DeployResult::Succeeded)
+                && stack.result(r.number).is_some_and(|own| must_last(r, own))
                 && changes
                     .iter()
                     .any(|c| !keeps_version(c) && self.returning.contains(&changed_name(c)))
         });
         found.map(|(r, _)| r.number)
     }
+}
+
+/// Whether only a user may undo a revision. The leader undoes only deploys that are unfinished, or have failed by their own changes.
+fn must_last(revision: &StackRevision, record: &DeployRecord) -> bool {
+    let blames_other = record
+        .blamed
+        .is_some_and(|id| !revision.changed.contains(&Key::Service(id)));
+    record.result != DeployResult::RolledBack
+        && (record.result == DeployResult::Succeeded || record.kind != RevisionKind::Deploy || blames_other)
 }
 
 fn listed(heading: &str, names: &[String]) -> String {

@@ -155,6 +155,8 @@ fn an_atomic_deploy_goes_back_but_for_data_and_guards() {
         ("a,a,writes slow,b,writes,brief crash,b,writes,atomic", RolledBack, "a,b", "--to 1 shop`: service shop_db"),
         ("a,a a,crash b,none crash,none,atomic", RolledBack, "b,crash", ""),
         ("a,a crash,a none,b slow,b,atomic", Failed, "slow,b", "would undo revision 3"),
+        ("a,a a,crash b,crash c,crash,atomic", Failed, "c,crash", "would undo revision 3"),
+        ("a,a b,crash c,crash 2 d,crash,atomic", Failed, "d,crash", "would undo revision 4"),
         ("a,a crash,a shop_db=3 slow,b,atomic", RolledBack, "a,a", ""),
         ("a,a slow,a,brief,atomic slow,b", RolledBack, "a,b", "shop_db (a user has changed it since)"),
         ("a,a,writes a,unstartable,writes,atomic", RolledBack, "a,a", "shop_db"),
