@@ -43,7 +43,6 @@ mod rebalance;
 mod releases;
 mod renewed_copies;
 mod replaced_files;
-mod returning_files;
 mod rollout;
 mod route;
 mod route_handover;

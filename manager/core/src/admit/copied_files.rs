@@ -568,7 +568,7 @@ pub fn switch_with_copies(
     let mut admitted = switched.admitted();
     admitted
         .warnings
-        .extend(super::returning_files::warnings(state, &admitted.txn));
+        .extend(crate::state::returning_files::warnings(state, &admitted.txn));
     Ok(admitted)
 }
 

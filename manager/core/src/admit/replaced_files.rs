@@ -85,7 +85,7 @@ pub fn replace_file(
     }
     let changes = update_users(state, &mut scratch, request, (&old, new), now, &mut warnings)?;
     // Only now, because hooks restart with their dependencies in a change that has a cause.
-    scratch.occasion.cause = Some(super::returning_files::replacement_cause(kind));
+    scratch.occasion.cause = Some(crate::state::returning_files::replacement_cause(kind));
     if request.data.is_none() {
         scratch = Scratch::new(state);
     }
@@ -379,6 +379,25 @@ mod tests {
             );
             sim.run(30);
         }
+    }
+
+    #[test]
+    fn the_status_of_an_automatic_rollback_names_the_replaced_content() {
+        let mut sim = cluster();
+        let made = replace(&mut sim, "st_key", None, Some("new"));
+        sim.admit(made);
+        let id = service::named(&sim.state, "web", None).unwrap().id;
+        let mut scratch = Scratch::new(&sim.state);
+        crate::orchestrate::revision::roll_back(
+            &mut scratch,
+            id,
+            None,
+            sim.now,
+            "failed",
+            "automatic rollback",
+        );
+        let status = scratch.service(id).unwrap().update.as_ref().unwrap();
+        assert!(status.message.contains("st_key that was replaced"), "{status:?}");
     }
 
     #[test]

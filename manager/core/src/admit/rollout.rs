@@ -119,7 +119,6 @@ fn go_back(
     super::placement::check(state, &scratch, &[service.id])?;
     dependencies::restart_dependents(state, &mut scratch, [service.id], &[], now, &mut warnings)?;
     let admitted = Admitted::new(scratch, vec![Key::Service(service.id)]);
-    warnings.extend(super::returning_files::warnings(state, &admitted.txn));
     Ok(Admitted { warnings, ..admitted })
 }
 

@@ -4,11 +4,12 @@ use std::sync::Arc;
 
 use model::ids::IdSource;
 use model::object::{Key, Meta, Object, ObjectKind, StoredFile};
-use model::spec::{FileSpec, STACK_LABEL, UNLOADED_LABEL};
+use model::spec::{FileSpec, STACK_LABEL};
 use model::{Level, Timestamp};
 
 use super::{Admitted, Refusal, StackVerdict, check_version, level, owner, validate};
 use crate::stacks;
+use crate::state::returning_files::has_same_content;
 use crate::state::{Kind, Scratch, State};
 
 /// Creates a secret or a config.
@@ -91,15 +92,6 @@ where
     };
     scratch.put(file.into_object());
     Ok(kind.key(id))
-}
-
-/// Whether two specs give a program the same file.
-pub(super) fn has_same_content<const IS_SECRET: bool>(
-    a: &FileSpec<IS_SECRET>,
-    b: &FileSpec<IS_SECRET>,
-) -> bool {
-    (&a.data, a.is_template, &a.driver) == (&b.data, b.is_template, &b.driver)
-        && a.labels.get(UNLOADED_LABEL) == b.labels.get(UNLOADED_LABEL)
 }
 
 /// Makes `spec` the current version of a secret or a config of a stack. Other content gives another object, so that

@@ -333,7 +333,7 @@ impl<'a> StackUpdate<'a> {
         );
         let txn = self.scratch.into_txn();
         self.warnings
-            .extend(super::returning_files::warnings(self.state, &txn));
+            .extend(crate::state::returning_files::warnings(self.state, &txn));
         let cut = txn
             .actions
             .iter()

@@ -11,13 +11,13 @@ use model::object::{
 use model::spec::{DependencyCondition, Reading, StackSpec};
 use model::{Level, NetworkId, Timestamp};
 
-use super::secrets_and_configs::has_same_content;
 use super::stack::{StackUpdate, with_files_by_name};
 use super::{Admitted, Refusal, RefusalKind, generated_secrets, hook_jobs, level, manual_guards};
 use crate::network::routes::{guards, service_named};
 use crate::stacks::{self, StackObjects};
 use crate::state::deploy_records::only_changes_rights;
 use crate::state::migrations::has_worked;
+use crate::state::returning_files::has_same_content;
 use crate::state::{Kind, State, references_of_service};
 
 /// Checks that the cluster keeps the history of stacks.

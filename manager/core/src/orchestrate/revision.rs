@@ -9,7 +9,7 @@ use model::{Level, ServiceId, Timestamp};
 use crate::allocate;
 use crate::network::routes;
 use crate::schedule::writers;
-use crate::state::{Scratch, State};
+use crate::state::{Scratch, State, returning_files};
 
 pub(crate) fn made(cause: &str, at: Timestamp) -> RevisionOrigin {
     RevisionOrigin {
@@ -170,6 +170,7 @@ pub(crate) fn roll_back(
     warnings.extend(kept_guards);
     warnings.extend(drop_moved_sidecars(scratch, &service.spec, &mut spec));
     warnings.extend(take_back_replicas(&service, earlier, &mut spec));
+    warnings.extend(returning_files::of_service(scratch, Some(&*service.spec), &spec));
     for why in &warnings {
         message = format!("{message}; {why}");
     }
