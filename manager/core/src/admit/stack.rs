@@ -85,6 +85,10 @@ pub(super) fn deploy_part(
     change.warnings.extend(left_behind);
     let lost_networks = super::project_warnings::of_deploy(state, &stack);
     change.warnings.extend(lost_networks);
+    for spec in &stack.services {
+        let older = stacks::way_back::older_image(state, &stack.namespace, spec);
+        change.warnings.extend(older);
+    }
     change.warnings.extend(dependencies::skip(state, &mut stack));
     super::hook_jobs::avoid_deadlocks(state, &mut stack);
     let skipped = super::hook_jobs::choose(state, &mut change.scratch, &mut stack);

@@ -9,8 +9,9 @@ use model::object::{
 use model::spec::ServiceSpec;
 
 use super::{changes_by_revision, differences, objects_at};
-use crate::state::State;
 use crate::state::deploy_records::{keeps_version, only_changes_rights};
+use crate::state::migrations::is_awaited;
+use crate::state::{Kind, State};
 use crate::txn::Change;
 
 /// The command of a revision that a deploy has made, by whichever way.
@@ -145,6 +146,46 @@ pub(crate) fn common_place(one: &ServiceSpec, other: &ServiceSpec) -> Option<Str
         .find(|own| others.iter().any(|place| overlap(own, place)))
 }
 
+fn without_digest(image: &str) -> &str {
+    image.split('@').next().unwrap_or_default()
+}
+
+fn data_stays(service: &str, image: &str, place: &str) -> String {
+    format!(
+        "service {service} returns to the image {}, but its data in {place} does not go back: if the later image has converted the data, restore a snapshot or a backup",
+        without_digest(image)
+    )
+}
+
+/// The first image of `spec` whose name `other` does not have.
+fn other_image<'a>(spec: &'a ServiceSpec, other: &ServiceSpec) -> Option<&'a str> {
+    let mut images = spec.task.containers().map(|own| without_digest(&own.image));
+    images.find(|image| !has_image(other, image))
+}
+
+fn has_image(spec: &ServiceSpec, image: &str) -> bool {
+    spec.task
+        .containers()
+        .any(|own| without_digest(&own.image) == image)
+}
+
+/// The warning for a deploy that gives a writer of data or a migration an image that it had before its present one.
+pub(crate) fn older_image(state: &State, stack: &str, new: &ServiceSpec) -> Option<String> {
+    let present = Service::of(state.object(state.named(Kind::Service, &new.name)?)?)?;
+    let (image, replaced) = (other_image(new, &present.spec)?, other_image(&present.spec, new)?);
+    let place = common_place(new, &present.spec)
+        .or_else(|| is_awaited(state, &new.name).then(|| "a database".to_owned()))?;
+    let earlier = state.stack(stack)?.history.iter().flat_map(|r| &r.before);
+    // The first use tells the age, so a new attempt after a rollback is no return.
+    earlier
+        .cloned()
+        .filter_map(Service::of)
+        .filter(|old| old.spec.name == new.name)
+        .take_while(|old| !has_image(&old.spec, replaced))
+        .any(|old| has_image(&old.spec, image))
+        .then(|| data_stays(&new.name, image, &place))
+}
+
 /// What a user must know about the return to the revision `number`. Risks for data come first.
 pub fn warnings(state: &State, stack: &Stack, number: u64) -> Vec<String> {
     let at = |number| objects_at(state, stack, number).into_values();
@@ -154,15 +195,15 @@ pub fn warnings(state: &State, stack: &Stack, number: u64) -> Vec<String> {
     let mut all = Vec::from_iter(returning.iter().filter_map(|old| {
         // The service may have another name today.
         let namesake = replaced.iter().find(|new| new.spec.name == old.spec.name);
-        let new = namesake.or_else(|| replaced.iter().find(|new| common_place(&old.spec, &new.spec).is_some()))?;
+        let new = namesake.or_else(|| {
+            replaced
+                .iter()
+                .find(|new| common_place(&old.spec, &new.spec).is_some())
+        })?;
         let place = common_place(&old.spec, &new.spec)?;
         let mut images = old.spec.task.containers().map(|own| &own.image);
         let image = images.find(|image| new.spec.task.containers().all(|own| own.image != **image))?;
-        Some(format!(
-            "service {} returns to the image {}, but its data in {place} does not go back: if the later image has converted the data, restore a snapshot or a backup",
-            old.spec.name,
-            image.split('@').next().unwrap_or_default()
-        ))
+        Some(data_stays(&old.spec.name, image, &place))
     }));
     let good = last_good(state, stack);
     let result = stack.result(number).map(|record| record.result);

@@ -486,6 +486,21 @@ fn the_last_good_deploy_is_whole_and_older_than_the_present_version() {
 }
 
 #[test]
+fn a_deploy_warns_of_an_older_image_on_newer_data() {
+    for (script, step, warns) in [
+        ("a,a,writes b,b,writes", "a,a,writes", true),
+        ("a,a,writes b,b,writes", "a,c,writes", false),
+        ("a,a,writes b,b,writes 1", "b,b,writes", false),
+        ("a,a,job a,a,job,runs:b", "a,a,job", true),
+    ] {
+        let mut sim = after(script);
+        let next = admit::deploy_stack(&sim.state, files(step), false, sim.now, &mut sim.ids);
+        let said = next.unwrap().warnings.concat();
+        assert_eq!(said.contains("returns to the image"), warns, "{script} {step}");
+    }
+}
+
+#[test]
 fn a_doubtful_rollback_warns() {
     for (script, text) in [
         (
