@@ -55,11 +55,8 @@ const FIELDS: &[(&str, &str, FieldRule)] = &[
         Ignored("volumes stay until `rswarm down -v`"),
     ),
     (JOB, "manualSelector podReplacementPolicy", Unneeded),
-    (
-        JOB,
-        "ttlSecondsAfterFinished",
-        Ignored("a completed Job stays, and `rswarm up --force-recreate SERVICE` repeats it"),
-    ),
+    // A deploy reads it from the stored object.
+    (JOB, "ttlSecondsAfterFinished", Unneeded),
     (
         JOB,
         "completionMode=NonIndexed podFailurePolicy successPolicy backoffLimitPerIndex maxFailedIndexes managedBy",

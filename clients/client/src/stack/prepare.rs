@@ -138,6 +138,7 @@ async fn read<F: Frontend>(
     let view = ClusterView {
         info,
         index: first.index,
+        read_at: Some(crate::time::now()),
         deployed,
         removed,
         source: first.source,

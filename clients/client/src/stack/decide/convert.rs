@@ -96,6 +96,8 @@ pub(crate) fn is_deployed_as_it_is(
 pub(crate) struct ProjectDraft {
     pub(super) converted: Converted,
     pub(super) unnamed: BTreeMap<String, WorkloadFate>,
+    /// The completed jobs that run again although they have not changed.
+    pub(super) expired_jobs: Vec<String>,
     pub(super) source: Arc<StackSource>,
     /// Absent in Swarm's reading.
     pub(super) facts: Option<ProjectFacts>,
@@ -112,6 +114,12 @@ impl ProjectDraft {
     ) -> Result<Self, StackError> {
         let (whole, stored) = ((&converted.stack, node), view.stored());
         let mut unnamed = unnamed_workloads::decide(project, whole, &view.deployed, options.force_recreate)?;
+        // A followed repository is deployed at times that nobody chooses.
+        let now = view.read_at.filter(|_| !project.is_commit());
+        let expired_jobs = now.map_or_else(Vec::new, |now| {
+            unnamed_workloads::expired_jobs(project, &view.deployed, now)
+        });
+        unnamed.retain(|name, _| !expired_jobs.contains(name));
         let changed = unnamed.values_mut().filter_map(|fate| match fate {
             WorkloadFate::Changed { spec, .. } => Some(&mut **spec),
             WorkloadFate::Untouched | WorkloadFate::Kept => None,
@@ -143,6 +151,7 @@ impl ProjectDraft {
             link_advice: project.link_advice(),
             converted,
             unnamed,
+            expired_jobs,
         })
     }
 }

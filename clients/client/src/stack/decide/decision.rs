@@ -170,6 +170,11 @@ fn select(
             spec.name
         ));
     }
+    for spec in &mut converted.stack.services {
+        if draft.expired_jobs.contains(&spec.name) {
+            spec.task.force_update = 1;
+        }
+    }
     unnamed_workloads::spare(converted, &draft.unnamed);
     // A followed stack has only the profiles of its record, so `--prune` removes the others.
     if !project.is_commit() {

@@ -1,17 +1,18 @@
 //! Decides what a deploy of some manifests does to the workloads that it does not name.
 //!
 //! As with kubectl, they keep what commands have changed: replicas, images and stops. They get the names, routes and data that the
-//! named objects give them. A completed Job runs again only if its own manifest changes.
+//! named objects give them. A completed Job runs again only if its own manifest changes, or is named after its time to live.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use deploy::kubernetes::StoredObject;
 use deploy::{Converted, ProjectNode};
 use model::job::RunState;
 use model::object::Service;
 use model::spec::{Mount, MountKind, ServiceMode, ServiceSpec, StackSpec, VOLUME_SIZE_LABEL};
-use model::{ConfigId, SecretId};
+use model::{ConfigId, SecretId, Timestamp};
 
 use super::merge;
 use crate::stack::frontend::StackError;
@@ -94,6 +95,39 @@ pub(crate) fn decide(
         fates.insert(is.name.clone(), fate);
     }
     Ok(fates)
+}
+
+/// The services of the named Jobs that Kubernetes would have removed by `now`, and so would run again. Hooks have their own events.
+pub(crate) fn expired_jobs(
+    project: &LoadedProject<'_>,
+    deployed: &[Arc<Service>],
+    now: Timestamp,
+) -> Vec<String> {
+    let (hooks, mut expired) = (project.compose.manifest_hooks(), Vec::new());
+    for job in project
+        .next_release()
+        .named_objects()
+        .filter(|own| own.kind == "Job")
+    {
+        let mut keys = job.possible_keys();
+        keys.retain(|key| !hooks.of_deploys.contains(key) && !hooks.of_rollbacks.contains(key));
+        let is_expired = |name: &String| {
+            deployed
+                .iter()
+                .any(|live| live.spec.name == *name && has_expired(job, live, now))
+        };
+        let names = keys.iter().map(|key| deploy::service_name(&project.name, key));
+        expired.extend(names.filter(is_expired));
+    }
+    expired
+}
+
+fn has_expired(job: &StoredObject, live: &Service, now: Timestamp) -> bool {
+    // Helm prints large numbers as 1e+06.
+    let seconds = job.to_json()["spec"]["ttlSecondsAfterFinished"].as_f64();
+    let life = seconds.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
+    let end = live.job.as_ref().and_then(|own| own.runs.last()?.ended_at);
+    has_completed(live) && life.zip(end).is_some_and(|(life, end)| now.since(end) >= life)
 }
 
 /// The specs that the stored manifests give, and those that they give without the named objects.
@@ -291,6 +325,34 @@ mod tests {
             ..spec("a", color, 1)
         });
         assert_eq!(fate(&[&was], &is, &live(was.clone()), true), WorkloadFate::Kept);
+    }
+
+    #[test]
+    fn a_completed_job_expires_after_its_time_to_live() {
+        let mut job = live(spec("a", "red", 1));
+        job.job.get_or_insert_default().runs.push(model::job::JobRun {
+            iteration: 1,
+            due_at: None,
+            started_at: Timestamp(0),
+            ended_at: Some(Timestamp(1_000)),
+            state: RunState::Completed,
+            completed: 1,
+            failed: 0,
+        });
+        for (seconds, wanted) in [("0", true), ("60", true), ("61", false), ("null", false)] {
+            let source = deploy::Source {
+                name: "job.yaml".into(),
+                text: format!(
+                    "apiVersion: batch/v1\nkind: Job\nmetadata: {{name: dump}}\nspec: {{ttlSecondsAfterFinished: {seconds}}}\n"
+                ),
+            };
+            let objects = deploy::kubernetes::objects_of(&[source], &[], "").unwrap();
+            assert_eq!(
+                has_expired(&objects[0], &job, Timestamp(61_000)),
+                wanted,
+                "{seconds}"
+            );
+        }
     }
 
     #[test]

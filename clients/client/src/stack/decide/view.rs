@@ -20,6 +20,8 @@ pub(crate) struct ClusterView {
     pub info: Info,
     /// The index of the log at which the stack was read.
     pub index: u64,
+    /// The time of that read; absent for an edit, which repeats no job.
+    pub read_at: Option<model::Timestamp>,
     pub deployed: Vec<Arc<Service>>,
     /// The last specs of the services that the stack had.
     pub removed: Vec<Arc<ServiceSpec>>,
