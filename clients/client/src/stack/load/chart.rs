@@ -136,6 +136,23 @@ impl ChartValues {
         all.into_iter().map(|(_, text)| text).collect()
     }
 
+    /// The possible passwords that the `next` values have nowhere, not even as a default.
+    pub(crate) fn passwords_dropped_by(&self, next: &Self) -> Vec<String> {
+        fn has(value: &Value, text: &str) -> bool {
+            match value {
+                Value::Object(all) => all.values().any(|own| has(own, text)),
+                Value::Array(all) => all.iter().any(|own| has(own, text)),
+                Value::String(own) => own == text,
+                Value::Number(_) | Value::Bool(_) | Value::Null => {
+                    text.parse::<Value>().is_ok_and(|own| own == *value)
+                }
+            }
+        }
+        let mut all = self.possible_passwords();
+        all.retain(|text| !has(&next.given, text) && !has(&next.defaults, text));
+        all
+    }
+
     /// The values of the user as JSON, in which Helm cannot take a text such as `no` for another type.
     pub(crate) fn given_json(&self) -> String {
         match self.has_given() {

@@ -432,6 +432,14 @@ impl ProjectTexts {
         files.retain(|file| file.second_data.is_some() || !stored.contains(&file.name));
         generated::mark(stack, &files, &rendering)
             .map_err(|(option, why)| vec![problem_of(option, why.into())])?;
+        let inherited = self.next.inherited_secrets(&name);
+        for spec in stack
+            .secrets
+            .iter_mut()
+            .filter(|spec| inherited.contains(&spec.name))
+        {
+            spec.generated.get_or_insert_default();
+        }
         // Kubernetes repeats no completed Job. The release names the hooks, which Helm repeats; without it, those repeat for which workloads wait.
         let workloads = stack.services.iter().filter(|spec| !spec.mode.is_job());
         let hooks = Vec::from_iter(

@@ -150,6 +150,27 @@ impl NextRelease {
             .filter(|own| !self.staying[0].contains(own))
     }
 
+    /// The secrets that keep a password which the values no longer give, as by `lookup`. From now on, only the cluster has it.
+    pub(crate) fn inherited_secrets(&self, stack: &str) -> Vec<String> {
+        let mut names = Vec::new();
+        for (chart, was) in &self.known.content.values {
+            let Some(is) = self.content.values.get(chart) else {
+                continue;
+            };
+            let dropped = was.passwords_dropped_by(is);
+            let [before, mut kept] = [&self.known.content, &self.content].map(|content| {
+                let objects = content.objects.iter().filter(|own| own.chart == *chart);
+                BTreeMap::from_iter(objects.flat_map(|own| own.secrets(stack)))
+            });
+            kept.retain(|name, data| {
+                before.get(name) == Some(&*data)
+                    && dropped.iter().any(|text| text.as_bytes() == data.as_slice())
+            });
+            names.extend(kept.into_keys());
+        }
+        names
+    }
+
     /// Returns the documents of the first rendering.
     fn add_chart(
         &mut self,

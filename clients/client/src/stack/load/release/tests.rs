@@ -12,7 +12,7 @@ const TEMPLATE: &str = r#"
 apiVersion: v1
 kind: Secret
 metadata: {name: db}
-data: {root: {{ dig "data" "root" (randAlpha 20 | b64enc) $found }}}
+data: {root: {{ dig "data" "root" (.Values.root | default (randAlpha 20) | b64enc) $found }}}
 {{- if .Release.IsInstall }}
 ---
 {apiVersion: v1, kind: ConfigMap, metadata: {name: first}}
@@ -102,6 +102,15 @@ fn passwords(next: &NextRelease) -> [Vec<u8>; 2] {
             .find_map(|object| object.secrets("shop").remove("shop_db.root"))
             .unwrap()
     })
+}
+
+#[test]
+fn with_helm_a_password_that_only_lookup_keeps_is_inherited() {
+    let mut life = ChartLife::new();
+    for (set, wanted) in [("root=given", ""), ("", ""), ("size=large", "shop_db.root")] {
+        let next = life.up(set, EarlierValues::Replaceable, &[]);
+        assert_eq!(next.inherited_secrets("shop").concat(), wanted, "{set}");
+    }
 }
 
 #[test]
