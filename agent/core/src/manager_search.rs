@@ -43,7 +43,7 @@ impl<C> Approach<C> {
 pub struct ManagerSearch<C> {
     /// Upper bound of the next pause. `None` until the first pause after a session.
     pause: Option<Duration>,
-    /// The time between two heartbeats that the last registration named.
+    /// The time between two heartbeats that a leader has last asked for.
     told: Option<Duration>,
     /// The shortest `stop_after` on this host.
     lease: Option<Duration>,
@@ -126,6 +126,11 @@ impl<C> ManagerSearch<C> {
         };
     }
 
+    /// Stores the period in the answer to a heartbeat. The cluster may have grown since the registration.
+    pub fn set_period(&mut self, period: Duration) {
+        self.told = Some(period);
+    }
+
     /// Stores that an attempt or a session has ended. `lease` is the shortest `stop_after` on this host.
     pub fn ended(&mut self, manager: NodeId, lease: Option<Duration>) {
         self.lost = Some(manager);
@@ -159,10 +164,11 @@ mod tests {
         [1, 2, 3].map(|id| (NodeId(id), format!("m{id}")))
     }
 
-    /// The search of a node that has lost manager 1.
+    /// The search of a node that has joined a small cluster, and has lost manager 1 later.
     fn search(period_s: u64, lease_s: Option<u64>) -> ManagerSearch<()> {
         let mut search = ManagerSearch::default();
-        search.registered(Duration::from_secs(period_s));
+        search.registered(Duration::from_secs(1));
+        search.set_period(Duration::from_secs(period_s));
         search.ended(NodeId(1), lease_s.map(Duration::from_secs));
         search
     }

@@ -409,7 +409,7 @@ async fn serve(
     context.take(&certificate, first);
     let (applied, canaries) = (watch::Sender::new(0), watch::Sender::default());
     tokio::select! {
-        status = heartbeat::run(context, manager, session.clone(), period_ns, ports_in_use) => status.into(),
+        status = heartbeat::run(context, search, manager, session.clone(), period_ns, ports_in_use) => status.into(),
         status = reports::run(&context.statuses, session.clone()) => status.into(),
         ended = take_assignments(session.clone(), tasks, parts, &applied, &canaries) => ended,
         () = traffic::report(ingress, session.clone(), canaries.subscribe()) => "the reports about the traffic ended".into(),

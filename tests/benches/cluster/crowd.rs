@@ -277,7 +277,7 @@ async fn serve(
         Ok(())
     };
     tokio::select! {
-        ended = beat(client.clone(), &session, period) => ended,
+        ended = beat(client.clone(), &session, period, search) => ended,
         ended = take_assignments(client.clone(), &session, crowd, host, &updates) => ended,
         ended = report(client, &session, queued) => ended,
         ended = listening => ended,
@@ -288,6 +288,7 @@ async fn beat(
     mut client: DispatcherClient<Channel>,
     session: &str,
     mut period: Duration,
+    search: &mut ManagerSearch<Channel>,
 ) -> Result<(), Status> {
     loop {
         tokio::time::sleep(period).await;
@@ -298,6 +299,7 @@ async fn beat(
         let reply = tokio::time::timeout(period, client.heartbeat(request)).await;
         let reply = reply.map_err(|_| Status::unavailable("no answer"))??;
         period = Duration::from_nanos(reply.into_inner().heartbeat_ns);
+        search.set_period(period);
     }
 }
 

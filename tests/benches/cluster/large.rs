@@ -224,7 +224,7 @@ async fn fail_over(
     let (busy, after, took) = (cpu.busy_since(), counts(), served.max(written));
     let next = 1 + leader_of(&daemons[1..]).await;
     let (peak, own_cpu) = (daemons[next].peak_mb(), daemons[next].cpu_s() - cpu_before[next]);
-    let states = daemons[next].cli(&["node", "ls", "--filter", "role=worker", "--format", "{{.Status}}"]);
+    let states = daemons[next].cli(&["node", "ls", "--format", "{{.Status}}"]);
     let missed = states.lines().filter(|state| *state != "Ready").count();
     daemons[0].restart();
     println!(
@@ -235,7 +235,7 @@ async fn fail_over(
         (after[0] - before[0]) as f64 / 1e6
     );
     println!(
-        "  meanwhile: slowest write {slowest:.1?}, {failed} writes failed, {} agents called; {missed} agents are not Ready",
+        "  meanwhile: slowest write {slowest:.1?}, {failed} writes failed, {} agents called; {missed} nodes are not Ready",
         after[3] - before[3]
     );
     print_ends(crowd);

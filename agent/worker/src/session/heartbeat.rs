@@ -7,6 +7,7 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use agent_core::heartbeats::HeartbeatTracker;
+use agent_core::manager_search::{Manager, ManagerSearch};
 use agent_core::session_timing::{connect_limit, own_period, session_over};
 use futures::stream::{FuturesUnordered, StreamExt};
 use model::Timestamp;
@@ -18,7 +19,7 @@ use tokio::sync::watch;
 use tonic::Status;
 use tonic::transport::Channel;
 
-use super::{Manager, SessionContext};
+use super::SessionContext;
 use crate::clock::{self, boottime};
 use crate::manager_session::ManagerSession;
 use crate::random::random_share;
@@ -73,6 +74,7 @@ async fn wait_until(at: Option<Timestamp>) {
 /// changed since the registration, which contained them.
 pub(super) async fn run(
     context: &SessionContext,
+    search: &mut ManagerSearch<Channel>,
     manager: &Manager,
     session: ManagerSession,
     period_ns: u64,
@@ -103,6 +105,7 @@ pub(super) async fn run(
             Some(heartbeat) = waiting.next() => {
                 match heartbeat.reply {
                     Ok(reply) => {
+                        search.set_period(Duration::from_nanos(reply.heartbeat_ns));
                         let period = period(reply.heartbeat_ns, *lease.borrow());
                         due = corrected(due, tracker.period(), period);
                         tracker.answered(heartbeat.sent, period);
