@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use model::object::{
-    DeployRecord, DeployResult, Key, Object, ObjectKind, RevisionKind, Service, Stack, StackRevision, Task,
+    DeployRecord, DeployResult, Key, Object, ObjectKind, RevisionKind, Service, Stack, Task,
 };
 use model::spec::{Route, ServiceMode, ServiceSpec};
 use model::standing::has_failed;
@@ -162,7 +162,7 @@ impl StackParting {
         let found = all.rfind(|(r, changes)| {
             (target + 1..revision).contains(&r.number)
                 && !r.is_automatic
-                && stack.result(r.number).is_some_and(|own| must_last(r, own))
+                && stack.result(r.number).is_some_and(|own| must_last(own, changes))
                 && changes
                     .iter()
                     .any(|c| !keeps_version(c) && self.returning.contains(&changed_name(c)))
@@ -172,10 +172,13 @@ impl StackParting {
 }
 
 /// Whether only a user may undo a revision. The leader undoes only deploys that are unfinished, or have failed by their own changes.
-fn must_last(revision: &StackRevision, record: &DeployRecord) -> bool {
-    let blames_other = record
-        .blamed
-        .is_some_and(|id| !revision.changed.contains(&Key::Service(id)));
+fn must_last(record: &DeployRecord, changes: &[Change]) -> bool {
+    let is_changed = |id| {
+        changes
+            .iter()
+            .any(|c| c.key == Key::Service(id) && !keeps_version(c))
+    };
+    let blames_other = record.blamed.is_some_and(|id| !is_changed(id));
     record.result != DeployResult::RolledBack
         && (record.result == DeployResult::Succeeded || record.kind != RevisionKind::Deploy || blames_other)
 }
