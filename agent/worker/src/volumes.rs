@@ -242,6 +242,30 @@ impl Volumes {
         })
     }
 
+    /// The record of a volume, unless a mount for `wanted` would give it another driver or other options.
+    fn unchanged_by(&self, wanted: &VolumeRecord) -> Option<VolumeRecord> {
+        self.read(&wanted.name).ok()?.filter(|record| {
+            matches!(wanted.source(), Ok(None))
+                || (&record.driver, &record.options) == (&wanted.driver, &wanted.options)
+        })
+    }
+
+    /// Whether a volume is known to be a mount of NFS or SMB.
+    pub(crate) fn is_on_file_server(&self, wanted: &VolumeRecord) -> bool {
+        self.unchanged_by(wanted).is_some_and(|record| {
+            record.mounts
+                && matches!(record.source(), Ok(Some(VolumeSource::Mount(own))) if mount::is_remote(&own))
+        })
+    }
+
+    /// Whether a volume is known to lack a subpath. The files of an unmounted file system are unknown. May block.
+    pub(crate) fn lacks(&self, wanted: &VolumeRecord, subpath: &str) -> bool {
+        let folder = self.path(&wanted.name);
+        let is_visible = |record: VolumeRecord| matches!(record.source(), Ok(None)) || !is_empty(&folder);
+        self.unchanged_by(wanted).is_some_and(is_visible)
+            && matches!(folder.join(subpath).try_exists(), Ok(false))
+    }
+
     /// Logs each volume whose description is damaged.
     pub(crate) fn report_damage(&self) {
         let all = self.list().inspect_err(|error| tracing::error!("{error}"));
@@ -651,5 +675,32 @@ mod tests {
         volumes.remove("data", false).unwrap();
         assert_eq!(fs::read_to_string(at("server/file")).unwrap(), "kept");
         assert!(volumes.get("data").is_none());
+    }
+
+    #[test]
+    fn an_unmounted_volume_is_judged_by_its_options_and_not_by_its_empty_folder() {
+        let dir = tempfile::tempdir().unwrap();
+        let volumes = Volumes::new(dir.path().to_owned());
+        for (name, is_remote) in [("plain", false), ("share", true)] {
+            let external = VolumeRecord {
+                name: name.into(),
+                mounts: true,
+                must_be_local: true,
+                ..VolumeRecord::default()
+            };
+            let mut created = external.clone();
+            if is_remote {
+                created.options.insert("type".into(), "nfs".into());
+                created.options.insert("device".into(), ":/export".into());
+            }
+            volumes.ensure(&created).unwrap();
+            assert_eq!(volumes.is_on_file_server(&external), is_remote);
+            assert_eq!(volumes.lacks(&external, "part"), !is_remote);
+            fs::create_dir(volumes.path(name).join("part")).unwrap();
+            assert_eq!(
+                ["part", "other"].map(|own| volumes.lacks(&external, own)),
+                [false, true]
+            );
+        }
     }
 }

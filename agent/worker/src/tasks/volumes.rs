@@ -54,7 +54,7 @@ impl TaskContext {
     ) -> Result<WriterGate, String> {
         let (context, described, id) = (self.clone(), of.clone(), container.to_owned());
         let arrive = move || {
-            context.prepare_scratch(&described)?;
+            context.prepare_scratch(&described, true)?;
             let image = context.image_of(&id, &described.spec.container).map_err(chain)?;
             let all = container_config::volumes_of(&described, &image, &context.facts())?;
             let arrival = context.arrive_at(&Vec::from_iter(all.iter().map(|v| v.record.name.clone())))?;
@@ -153,8 +153,9 @@ impl TaskContext {
         std::fs::create_dir_all(done)
     }
 
-    /// Creates the scratch folders of a container that its task lacks so far. Blocks.
-    fn prepare_scratch(&self, of: &Described) -> Result<(), String> {
+    /// Creates the scratch folders of a container that its task lacks so far. Blocks. Their subpaths wait until it `starts`, because
+    /// an earlier container may put a file there.
+    pub(super) fn prepare_scratch(&self, of: &Described, starts: bool) -> Result<(), String> {
         let spec = &of.spec.container;
         for mount in &spec.mounts {
             if let MountKind::Scratch {
@@ -165,6 +166,7 @@ impl TaskContext {
             } = &mount.kind
             {
                 let folder = scratch::path(&self.host.scratch, of.number(), name)?;
+                let subpath = if starts { subpath.as_str() } else { "" };
                 scratch::ensure(&folder, in_memory.then_some(*size), spec.options.fs_group)
                     .and_then(|()| folder_access::create_subpath(&folder, subpath))
                     .map_err(|e| format!("cannot create the scratch folder for {}: {e}", mount.target))?;

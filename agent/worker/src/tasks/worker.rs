@@ -9,6 +9,7 @@ mod earlier_files;
 mod former_writers;
 mod hooks;
 mod image_fetch;
+mod late_mounts;
 mod member;
 mod pod;
 mod ports;
@@ -455,6 +456,9 @@ impl Worker {
         }
         if let Preparation::Done = preparation {
             preparation = self.make_container().await;
+        }
+        if let Preparation::Done = preparation {
+            preparation = self.check_late_mounts().await;
         }
         match preparation {
             Preparation::NotWanted => {}

@@ -85,7 +85,7 @@ impl MountOptions {
 }
 
 /// Whether the files of a volume are on a file server.
-fn is_remote(mount: &VolumeMount) -> bool {
+pub(super) fn is_remote(mount: &VolumeMount) -> bool {
     ["nfs", "cifs", "smb3"]
         .iter()
         .any(|kind| mount.kind.starts_with(kind))

@@ -25,6 +25,7 @@ use super::member::{MemberReport, NamespaceHolder, PodBoard, PodSeat};
 use super::{Preparation, TaskOrder, Worker};
 use crate::blocking::blocking;
 use crate::clock::boottime;
+use crate::tasks::described::Described;
 
 /// The workers of the containers of one task. They end with this value, and their programs continue.
 pub(super) struct Pod {
@@ -222,6 +223,16 @@ impl Worker {
         self.note_exposed(&image);
         if let Some(error) = self.missing_port() {
             return Err(error);
+        }
+        if self.task.spec.own_users {
+            // The creation of a container tries to map only the sources that exist.
+            let (context, views) = (context.clone(), self.views());
+            blocking(move || {
+                views
+                    .iter()
+                    .try_for_each(|view| context.prepare_scratch(&Described::of_task(view), false))
+            })
+            .await??;
         }
         let first = &self.task.spec.container;
         let config = ContainerConfig {

@@ -1,0 +1,141 @@
+//! Finds the volumes that the start of a task could not mount, before an update stops the old task.
+//!
+//! Only the start may mount a volume, because its device may allow just one user. So these checks only read.
+
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use causes::chain;
+use model::object::{Activity, Task};
+use model::spec::{MountKind, TaskSpec};
+
+use super::{Preparation, Worker};
+use crate::blocking::blocking;
+use crate::file_servers::{self, LONG_PATIENCE};
+use crate::tasks::container_config::volume_use;
+use crate::tasks::context::TaskContext;
+use crate::tasks::described::Described;
+
+/// Longest wait for a subpath. Another service of the same deploy may be about to create it.
+const SUBPATH_LIMIT: Duration = Duration::from_secs(10);
+/// Time between two looks at the subpaths.
+const LOOK_EVERY: Duration = Duration::from_millis(200);
+
+impl Worker {
+    /// Rejects a created container that could not start, as long as another task of its slot runs on this node.
+    pub(super) async fn check_late_mounts(&mut self) -> Preparation {
+        let began = Instant::now();
+        let is_doubtful = self.task.spec.container.mounts.iter().any(|mount| {
+            matches!(&mount.kind, MountKind::Volume { subpath, .. } if self.task.spec.own_users || !subpath.is_empty())
+        });
+        if !is_doubtful {
+            return Preparation::Done;
+        }
+        loop {
+            let (context, view) = (self.context.clone(), self.task.clone());
+            let set = self.order.borrow().set.clone();
+            let replaces = set.tasks.values().any(|old| {
+                old.id != view.id
+                    && (old.service, old.slot) == (view.service, view.slot)
+                    && old.is_live()
+                    && old.is_running()
+            });
+            let Some(task) = set.tasks.get(&view.id).filter(|_| replaces).cloned() else {
+                return Preparation::Done;
+            };
+            match blocking(move || missing_subpath(&context, &view, &task.spec)).await {
+                Ok(Ok(None)) => return Preparation::Done,
+                Ok(Ok(Some(why))) if began.elapsed() < SUBPATH_LIMIT => {
+                    self.set_activity(Activity::Other, format!("waits, because {why}"));
+                }
+                Ok(Ok(Some(why)) | Err(why)) => return Preparation::Failed(why),
+                Err(error) => return Preparation::Failed(error.into()),
+            }
+            match self.pause_preparation(LOOK_EVERY).await {
+                // The container exists, so it is released as a prepared one.
+                Some(Preparation::NotWanted) => return Preparation::Done,
+                Some(end) => return end,
+                None => {}
+            }
+        }
+    }
+}
+
+/// A sentence about a subpath of the container of `view` that is missing. `whole` has all containers of its task. Blocks.
+///
+/// # Errors
+/// One sentence about an obstacle that no wait removes.
+fn missing_subpath(context: &TaskContext, view: &Task, whole: &TaskSpec) -> Result<Option<String>, String> {
+    let of = Described::of_task(view);
+    file_servers::check(&context.host_paths(&of), LONG_PATIENCE).map_err(chain)?;
+    for mount in &of.spec.container.mounts {
+        let Some(wanted) = volume_use(mount, &of, &context.facts())? else {
+            continue;
+        };
+        let (name, subpath) = (&wanted.record.name, &wanted.subpath);
+        if whole.own_users && context.volumes.is_on_file_server(&wanted.record) {
+            return Err(format!(
+                "volume {name} is on a file server, whose owners Linux cannot map: use another volume, or turn the user namespace off"
+            ));
+        }
+        if must_exist(whole, &mount.kind) && context.volumes.lacks(&wanted.record, subpath) {
+            return Ok(Some(format!(
+                "volume {name} does not contain the folder {subpath}: create it, or set create_subpaths: true"
+            )));
+        }
+    }
+    Ok(None)
+}
+
+/// Whether a mount has a subpath that its task cannot create. An image or a companion may fill the mount of a folder above it.
+fn must_exist(task: &TaskSpec, mount: &MountKind) -> bool {
+    let MountKind::Volume { name, subpath, .. } = mount else {
+        return false;
+    };
+    let has_folder_above = task.mounts().any(|other| {
+        matches!(&other.kind, MountKind::Volume { name: own, subpath: above, .. }
+            if own == name && above != subpath && Path::new(subpath).starts_with(above))
+    });
+    !(subpath.is_empty() || has_folder_above || task.containers().any(|own| own.options.create_subpaths))
+}
+
+#[cfg(test)]
+mod tests {
+    use model::spec::{Labels, Mount};
+
+    use super::*;
+
+    #[test]
+    fn a_subpath_must_exist_unless_its_task_can_create_it() {
+        for row @ (own, other, creates, wanted) in [
+            ("a/b", ("data", "c"), false, true),
+            ("a/b", ("logs", ""), false, true),
+            ("a/b", ("data", ""), false, false),
+            ("a/b", ("data", "a"), false, false),
+            ("a/b", ("data", "c"), true, false),
+            ("", ("data", "c"), false, false),
+        ] {
+            let mut task = TaskSpec::default();
+            task.container.options.create_subpaths = creates;
+            for (name, subpath) in [("data", own), other] {
+                task.container.mounts.push(Mount {
+                    kind: MountKind::Volume {
+                        name: name.into(),
+                        no_copy: false,
+                        subpath: subpath.into(),
+                        driver: String::new(),
+                        options: Labels::new(),
+                        labels: Labels::new(),
+                    },
+                    target: format!("/{name}/{subpath}"),
+                    read_only: false,
+                });
+            }
+            assert_eq!(
+                must_exist(&task, &task.container.mounts[0].kind),
+                wanted,
+                "{row:?}"
+            );
+        }
+    }
+}
