@@ -135,8 +135,17 @@ mod tests {
             target: "/data".into(),
             read_only: false,
         });
-        sim.create(spec);
+        spec.task.available_at_start = true;
+        sim.write_at(model::Level::OURS);
+        sim.create(spec.clone());
         let said = drain_warnings(&sim.state, NodeId(1), UpdateOrder::StartFirst).concat();
         assert!(said.contains("only on n1, which has /shop/data"), "{said}");
+        assert!(!said.contains("do not move"), "{said}");
+
+        spec.name = "untied".into();
+        spec.task.placement.constraints.clear();
+        sim.create(spec);
+        let said = [1, 2].map(|id| drain_warnings(&sim.state, NodeId(id), UpdateOrder::StartFirst).concat());
+        assert!(said.concat().contains("/shop/data do not move"), "{said:?}");
     }
 }

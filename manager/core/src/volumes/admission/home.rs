@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use model::object::{Key, Object, SlotKey, Task, TaskLoss, Upkeep, Volume, VolumeRole, WorkOutcome};
-use model::spec::{NODE_VOLUMES_MAX, UpdateOrder, VolumeScope, check_name};
+use model::spec::{Life, NODE_VOLUMES_MAX, UpdateOrder, VolumeScope, check_name};
 use model::task_state::DesiredState;
 use model::volume_duty::FolderState;
 use model::{Bytes, Level, NodeId};
@@ -20,6 +20,28 @@ use crate::volumes::replication::{Group, VolumeReports, pending_removals, record
 const NAMED_MAX: usize = 10;
 /// Maximum number of removed volumes that wait for nodes. A node reports no more volumes, and each placement looks at all of them.
 const REMOVED_MAX: usize = NODE_VOLUMES_MAX;
+
+/// A warning if a replica of a Compose service writes to paths of its node, and no constraint says which nodes have these files.
+fn left_paths(state: &State, task: &Task) -> Option<String> {
+    let (spec, mut paths) = (&task.spec, task.spec.host_paths());
+    paths.retain(|path| {
+        spec.mounts()
+            .any(|own| !own.read_only && own.node_path().as_ref() == Some(path))
+    });
+    let is_untied = matches!(task.slot, SlotKey::Replica(_)) && spec.placement.constraints.is_empty();
+    let may_leave = || {
+        state
+            .nodes()
+            .any(|n| Some(n.id) != task.node && filter::suits(n, spec))
+    };
+    (is_untied && spec.life() == Life::Compose && !paths.is_empty() && may_leave()).then(|| {
+        format!(
+            "service {} may start on another node, and its files in {:.200} do not move: name the nodes that have them in deploy.placement.constraints",
+            task.service_name,
+            paths.join(", ")
+        )
+    })
+}
 
 /// Tells what a drain means for the services that have volumes, paths or devices on the node.
 pub(crate) fn drain_warnings(state: &State, node: NodeId, order: UpdateOrder) -> Vec<String> {
@@ -97,6 +119,7 @@ pub(crate) fn drain_warnings(state: &State, node: NodeId, order: UpdateOrder) ->
     for task in state.tasks_of_node(node).filter(|t| t.is_live()) {
         if all.len() < NAMED_MAX {
             all.extend(warning(task));
+            all.extend(left_paths(state, task));
             all.extend(crowding(task));
         }
     }
