@@ -375,6 +375,30 @@ pub(super) fn record_paths(before: &State, scratch: &mut Scratch, sent: &StackSp
     ))
 }
 
+/// A notice about the copies of a deploy that no node renews, if they are new, edited, or were renewed so far. The deploy must say it,
+/// because the answer to `docker restart` has no place for a warning.
+pub(super) fn unrenewed_paths(before: &State, after: &State, sent: &StackSpec) -> Option<String> {
+    let source = sent.source.as_deref()?;
+    if !has_folder(source) || source.is_edited || source.trusted_owner.is_some() {
+        return None;
+    }
+    let mut told = CopiedMounts::new();
+    for spec in sent.services.iter().filter(|spec| spec.one_off_of().is_none()) {
+        if let Some(Key::Service(id)) = after.named(Kind::Service, &spec.name)
+            && let Some(service) = after.service(id).filter(|own| own.named_copies.is_none())
+        {
+            let old = before.service(id).filter(|old| old.named_copies.is_none());
+            let known = old.map_or_else(CopiedMounts::new, |old| compare(before, old, sent));
+            let mounts = compare(after, service, sent).into_iter();
+            told.extend(mounts.filter(|(key, _)| known.get(key).is_none_or(CopiedMount::is_outdated)));
+        }
+    }
+    let paths = listed(&told, |mount| !mount.on_disk.is_empty())?;
+    Some(format!(
+        "containers get a copy of {paths}, which `docker restart`, `exec` and signals do not renew. After an edit, run `rswarm up` in this folder, or mount an absolute path of the node instead"
+    ))
+}
+
 /// Lets the node go on renewing the copies of the services that an administrator has updated. It adds no path, and revives no renewal
 /// that another user has ended.
 #[must_use]
@@ -1023,6 +1047,29 @@ mod tests {
                 [first, renewal(&sim)].map(|own| Some(own?.origin.paths.len())),
                 wanted
             );
+        }
+    }
+
+    #[test]
+    fn a_deploy_names_the_new_copies_that_no_node_renews() {
+        let mut sim = Sim::new(2);
+        sim.write_at(Level::NAMED_COPIES);
+        for row @ (image, files, owner, is_told) in [
+            ("v1", "a=1", None, true),
+            ("v2", "a=1", None, false),
+            ("v2", "a=2", None, true),
+            ("v2", "a=3", Some(0), false),
+            ("v3", "a=3", None, true),
+        ] {
+            let stack = on_node("/st", image, files, owner);
+            let made = deploy_stack(&sim.state, stack, false, sim.now, &mut sim.ids);
+            let said = sim.admit(made).warnings.concat();
+            assert_eq!(
+                said.contains("./conf, which `docker restart`"),
+                is_told,
+                "{row:?}"
+            );
+            sim.run(30);
         }
     }
 

@@ -142,6 +142,7 @@ pub(super) fn deploy_part(
     change.deploy(stack, prune, now, ids)?;
     if let Some(sent) = &sent {
         let notice = super::copied_files::record_paths(state, &mut change.scratch, sent);
+        let notice = notice.or_else(|| super::copied_files::unrenewed_paths(state, &change.scratch, sent));
         change.warnings.extend(notice);
     }
     change.scratch.occasion.sent = change.changes.iter().map(|c| c.key).collect();
