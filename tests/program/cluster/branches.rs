@@ -283,6 +283,8 @@ pub(crate) fn only_its_branch_or_its_time_ends_a_stack(bed: &Bed) -> Outcome {
         "ends with its branch",
     )?;
     bed.refused(1, &format!("{up} -p pre-7"), "--expires and --parent pre")?;
+    let early = format!("compose -f {}/compose.yaml -p pre-9 build", git.folder.display());
+    bed.refused(1, &early, "up --expires")?;
     equal(
         "production's image after the refusals",
         &production(bed)?,
@@ -313,18 +315,5 @@ pub(crate) fn only_its_branch_or_its_time_ends_a_stack(bed: &Bed) -> Outcome {
     // On a busy machine, the stack may end before this command does.
     bed.types(1, &format!("{up} -d --expires 1s --parent pre -p pre-7"))?;
     nothing_is_left(bed)?;
-    equal("production", production(bed)?, before)?;
-    early_build(bed, &git)
-}
-
-/// A build for a preview that does not exist yet moves the tag, but production keeps its image.
-fn early_build(bed: &Bed, git: &HttpRepository) -> Outcome {
-    let file = format!("-f {}/compose.yaml", git.folder.display());
-    push_branch(git, "9", ("page", "early\n"))?;
-    bed.ok(1, &format!("compose {file} -p pre-9 build"))?;
-    bed.ok(1, "stack unfollow shop")?;
-    let said = bed.types(1, &format!("up --change-origin {file} -p shop"))?;
-    equal(&said.all(), said.code, Some(0))?;
-    contains(&said.all(), "is a build of project pre-9")?;
-    contains(&bed.ok(1, "exec shop_web.1 cat /www/page")?, "main")
+    equal("production", production(bed)?, before)
 }

@@ -35,19 +35,13 @@ pub(crate) async fn images_of<E: CallError>(client: &Client<E>, node: Option<Nod
 
 /// Returns the ID of an image and the time of its build, in milliseconds since 1970. Absent: no node that answers knows both.
 pub(crate) async fn build_of<E: CallError>(client: &Client<E>, image: &str) -> Option<(String, u64)> {
-    let held = held_image(client, image).await?;
-    (held.created_at_ms > 0).then_some((held.id, held.created_at_ms))
-}
-
-/// The image that a reference means in the cluster. Absent: no node that answers lists it.
-pub(crate) async fn held_image<E: CallError>(client: &Client<E>, image: &str) -> Option<Image> {
     let (id, holders) = holders_of(client, image).await?;
     let mut nodes = vec![None];
     nodes.extend(holders.iter().take(HOLDERS_MAX).map(|id| id.parse().ok()));
     for node in nodes {
         let listed = images_of(client, node).await.unwrap_or_default();
-        if let Some(held) = listed.into_iter().find(|held| held.id == id) {
-            return Some(held);
+        if let Some(held) = listed.iter().find(|held| held.id == id) {
+            return (held.created_at_ms > 0).then_some((id, held.created_at_ms));
         }
     }
     None

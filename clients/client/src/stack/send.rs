@@ -2,7 +2,6 @@
 
 pub(super) mod builder_node;
 pub(super) mod finished_builds;
-mod foreign_builds;
 pub(super) mod image_commands;
 pub(super) mod image_volumes;
 pub(super) mod images;

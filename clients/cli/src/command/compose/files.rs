@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use client::stack::{self, FoundProject, Machine, ProjectOptions, PullOptions};
 use deploy::{Converted, ServiceImage};
+use proto::control::{ListFollowsRequest, ListPoliciesRequest, StackHistoryRequest};
+use proto::types::Kind;
 
 use super::unsupported::refuse_options;
 use crate::caller::Caller;
@@ -50,6 +52,57 @@ async fn convert(
         ));
     }
     Ok((chosen, birth))
+}
+
+/// Whether the managers confirm that the history of a name has no service.
+async fn is_unused(client: &Client, name: &str) -> bool {
+    let request = StackHistoryRequest {
+        namespace: name.to_owned(),
+        to: None,
+    };
+    match client.control().stack_history(request).await {
+        Ok(reply) => reply.into_inner().revisions.iter().all(|revision| {
+            revision.more_changes == 0 && revision.changes.iter().all(|c| c.kind() != Kind::Service)
+        }),
+        Err(status) => status.code() == tonic::Code::NotFound,
+    }
+}
+
+/// The parent after which a new stack is named. Between its children, only a policy or a followed repository shows a parent.
+async fn future_parent(client: &Client, stack: &str) -> Option<String> {
+    if !stack.contains('-') || !is_unused(client, stack).await {
+        return None;
+    }
+    let request = ListFollowsRequest::default();
+    let listed = client.follows().list_follows(request).await.ok()?.into_inner();
+    let mut names = BTreeSet::from_iter(listed.transients.into_iter().map(|own| own.parent));
+    names.extend(
+        listed
+            .follows
+            .into_iter()
+            .filter_map(|own| own.follow)
+            .map(|own| own.stack),
+    );
+    let request = ListPoliciesRequest::default();
+    let reply = client.policies().list_policies(request).await.ok()?.into_inner();
+    names.extend(reply.policies.into_iter().map(|own| own.stack));
+    names.retain(|name| stack.starts_with(&format!("{name}-")));
+    for name in names {
+        if is_unused(client, &name).await {
+            return Some(name);
+        }
+    }
+    None
+}
+
+/// Refuses a build for a child that does not exist yet, because it would move the tags of production.
+async fn refuse_future_child(client: &Client, stack: &str) -> Result<(), Fail> {
+    match tokio::time::timeout(BIRTHS_LIMIT, Box::pin(future_parent(client, stack))).await {
+        Ok(Some(parent)) => Err(Fail::new(format!(
+            "stack {stack} is named like a child of {parent} and does not exist yet, so this build would move tags that production may use: let `rswarm up --expires DURATION --parent {parent} -p {stack}` build it. For a stack that lasts, use `rswarm up --build`"
+        ))),
+        Ok(None) | Err(_) => Ok(()),
+    }
 }
 
 /// The services that a command names, as the files have them.
@@ -190,6 +243,9 @@ pub(super) async fn build(
         args.progress.unwrap_or_default()
     };
     let (project, birth) = convert(client, options, &args.services, args.with_dependencies).await?;
+    if birth == 0 {
+        refuse_future_child(client, &project.stack.namespace).await?;
+    }
     let values = Caller::this().env(&[], &args.build_arg)?;
     let edit = |build: &mut deploy::Build| {
         let pairs = values.iter().filter_map(|entry| entry.split_once('='));

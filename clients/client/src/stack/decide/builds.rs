@@ -15,11 +15,6 @@ use crate::build_requests;
 /// The label of an image that was built with arguments of the command line. Its value is the fingerprint of the build without them.
 pub(crate) const INPUTS_LABEL: &str = "compose.build-inputs";
 
-/// The label whose value is the project that has built an image as `name`. It has the name, because other images inherit labels.
-pub(crate) fn project_label(name: &str) -> String {
-    format!("compose.project-of.{}", ImageRef::parse(name).key())
-}
-
 /// One build of a deploy.
 pub(crate) struct BuildJob<'a> {
     /// The services that get the image, by their numbers in the stack. The first one gives the build its name.
@@ -42,16 +37,6 @@ pub(crate) fn named<'i>(images: &'i [Image], name: &str) -> Option<&'i Image> {
 }
 
 impl BuildJob<'_> {
-    /// Records for which stack the image is built.
-    pub(crate) fn assign_to(&mut self, stack: &str, birth: u64) {
-        self.options.cache_scope = birth;
-        // Without `image`, the first name is made of that of the stack, so no other project has it.
-        let is_named_by_stack = self.build.when == BuildWhen::Always && !self.build.is_by_policy;
-        for name in self.options.tags.iter().skip(usize::from(is_named_by_stack)) {
-            self.options.labels.insert(project_label(name), stack.to_owned());
-        }
-    }
-
     /// Whether a node with the images `there` can build in place of the called one. It needs each base that the user has `here`, and
     /// an image for a registry must be here for its push.
     pub(crate) fn can_run_elsewhere(&self, here: &[Image], there: &[Image]) -> bool {

@@ -96,7 +96,7 @@ pub async fn build_with_birth<F: Frontend>(
         .filter_map(|(number, image)| Some((number, image.build.as_ref()?)));
     let (services, mut names) = (&project.stack.services, Vec::new());
     for mut job in builds::plan(services, wanted).map_err(StackError::Problems)? {
-        job.assign_to(&project.stack.namespace, birth);
+        job.options.cache_scope = birth;
         names.extend_from_slice(&job.options.tags);
         frontend
             .build(

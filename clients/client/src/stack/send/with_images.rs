@@ -12,7 +12,6 @@ use proto::host::{Image, ListImagesRequest, PullImageRequest};
 
 use super::builder_node::last_builder;
 use super::finished_builds::{BuildKey, FinishedBuilds};
-use super::foreign_builds;
 use super::image_volumes::ImageVolumes;
 use super::images::look_up;
 use crate::calls::{CallError, Client};
@@ -71,7 +70,7 @@ impl<F: Frontend> Deploy<'_, F> {
         }
         let mut jobs = self.resolve(images, stored).await?;
         for job in &mut jobs {
-            job.assign_to(&self.stack.namespace, self.options.birth);
+            job.options.cache_scope = self.options.birth;
         }
         let built: BTreeSet<usize> = jobs.iter().flat_map(|job| job.services.clone()).collect();
         if self.options.is_dry_run {
@@ -220,16 +219,6 @@ impl<F: Frontend> Deploy<'_, F> {
         // As in Compose, no registry needs to know an image that the project can build.
         let is_buildable =
             |number: usize| (0..keys.len()).any(|n| keys[n] == keys[number] && when(n) != BuildWhen::Never);
-        let removed = per_container::stored(self.removed);
-        for (number, (_, image)) in &mut found {
-            let service = &services[*number];
-            let last = foreign_builds::last_image(service, stored, &removed);
-            let (stack, can_build) = (&self.stack.namespace, is_buildable(*number));
-            let checked = foreign_builds::check(self.client, stack, can_build, last, image);
-            if let Some(text) = Box::pin(checked).await {
-                self.frontend.warn(&format!("service {}: {text}", service.name));
-            }
-        }
         self.use_found(found, is_buildable)?;
         if self.options.start.takes_pulled_images() {
             for text in super::images::split_tags(&self.stack.services, stored) {

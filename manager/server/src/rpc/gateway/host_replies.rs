@@ -60,7 +60,16 @@ pub(super) fn filter(name: HostRpc, manager: Manager, rights: Rights, hide: Hide
                 Some(reply.for_viewer())
             }),
             HostRpc::ListImages => edit(message, |mut reply: w::ListImagesReply| {
-                keep_used(&mut reply.images, &images_of_services(sight));
+                let used = images_of_services(sight);
+                let names = |image: &w::Image| {
+                    let digests = image
+                        .digests
+                        .iter()
+                        .filter_map(|name| ImageRef::parse(name).digest);
+                    let mut all = (image.references.iter().map(String::as_str)).chain(digests);
+                    used.contains(image.id.as_str()) || all.any(|name| used.contains(name))
+                };
+                reply.images.retain(names);
                 Some(reply.for_viewer())
             }),
             HostRpc::ListHostNetworks => Ok(Some(w::ListHostNetworksReply::default().encode_to_vec())),
@@ -101,26 +110,13 @@ fn shown_volume(sight: Sight<'_>, volume: w::Volume) -> Option<w::Volume> {
     is_seen.then(|| w::Volume { users, ..volume }.for_viewer())
 }
 
+/// The digests of the images that the user's services name, or their names if they have no digest.
 fn images_of_services(sight: Sight<'_>) -> BTreeSet<&str> {
     let own = (sight.state.services()).filter(|service| sight.role_for_service(service).is_some());
-    own.flat_map(|service| service.spec.task.images()).collect()
-}
-
-/// Keeps the images of these references, and the builds that have their names now. The next deploy must see whose build it would take.
-fn keep_used(images: &mut Vec<w::Image>, references: &BTreeSet<&str>) {
-    let all = || references.iter().copied();
-    let used = BTreeSet::from_iter(all().map(|image| ImageRef::parse(image).digest.unwrap_or(image)));
-    let keys = BTreeSet::from_iter(all().map(|image| ImageRef::parse(image).key()));
-    images.retain(|image| {
-        let names = || image.references.iter().map(String::as_str);
-        let digests = image
-            .digests
-            .iter()
-            .filter_map(|name| ImageRef::parse(name).digest);
-        used.contains(image.id.as_str())
-            || names().chain(digests).any(|name| used.contains(name))
-            || (image.digests.is_empty() && names().any(|name| keys.contains(&ImageRef::parse(name).key())))
-    });
+    let images = own.flat_map(|service| service.spec.task.images());
+    images
+        .map(|image| ImageRef::parse(image).digest.unwrap_or(image))
+        .collect()
 }
 
 fn sees_event(sight: Sight<'_>, event: &w::Event) -> bool {
@@ -141,28 +137,5 @@ fn sees_event(sight: Sight<'_>, event: &w::Event) -> bool {
             (named.iter()).any(|kind| kind.as_str() == word && sight.sees_named(*kind, attribute("name")))
         }
         (_, false) => false,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_token_sees_the_next_build_of_its_image_and_no_other() {
-        let running = format!("shop@{}", model::spec::ImageId([1; 32]));
-        for row @ (name, digest, wanted) in [
-            ("shop:latest", None, 1),
-            ("shop:2", None, 0),
-            ("shop:latest", Some("shop@sha256:2"), 0),
-        ] {
-            let mut images = vec![w::Image {
-                references: vec![name.into()],
-                digests: Vec::from_iter(digest.map(str::to_owned)),
-                ..w::Image::default()
-            }];
-            keep_used(&mut images, &BTreeSet::from([running.as_str()]));
-            assert_eq!(images.len(), wanted, "{row:?}");
-        }
     }
 }
