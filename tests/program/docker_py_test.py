@@ -1943,6 +1943,16 @@ class Services(Case):
         for name in [self.docker.info()["Architecture"], self.docker.version()["Arch"]]:
             self.running(self.service(constraints=[f"node.platform.arch == {name}"]), 1)
 
+    def test_a_tag_of_a_registry_stays_a_tag(self):
+        registry = Registry(None)
+        self.addCleanup(registry.end)
+        name = f"{registry.address}/app"
+        self.image().tag(name, "1")
+        self.docker.images.push(name, tag="1")
+        service = self.docker.services.create(f"{name}:1", PATIENT, name=self.name(), constraints=["node.labels.no==node"])
+        self.addCleanup(self.end, service)
+        self.assertEqual(service.attrs["Spec"]["TaskTemplate"]["ContainerSpec"]["Image"], f"{name}:1")
+
     def test_a_service_is_scaled_and_updated(self):
         service = self.service(mode=types.ServiceMode("replicated", replicas=1))
         first = self.running(service, 1)[0]

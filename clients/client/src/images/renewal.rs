@@ -46,9 +46,8 @@ fn choose(old: &ServiceSpec, new: &ServiceSpec, echoes_image: bool) -> (Take, bo
     let (had, sent) = (&old.task.container, &new.task.container);
     let mut task = new.task.clone();
     task.container.image.clone_from(&had.image);
-    task.container.labels.clone_from(&had.labels);
     let is_echo = sent.image == had.image;
-    let is_scaled_or_labelled = new.mode != old.mode || new.labels != old.labels || sent.labels != had.labels;
+    let is_scaled_or_labelled = new.mode != old.mode || new.labels != old.labels;
     let take = if echoes_image && !is_echo {
         Take::Newest
     } else if is_scaled_or_labelled || (is_echo && new != old) {
@@ -108,7 +107,7 @@ pub async fn renew<E: CallError>(
     if found.is_refused(false, shares_login) {
         return Err(Status::failed_precondition(found.login_error(&new.name)).into());
     }
-    new.renews_image |= is_built(&found);
+    new.renews_image = true;
     let Some(running) = running else {
         let found = or_copy_of_service(client, &name, found).await?;
         (renewal.warning, new.task.container.image) = (found.notice(), found.image);
@@ -121,7 +120,19 @@ pub async fn renew<E: CallError>(
         return Ok(renewal);
     }
     (new.task.container.image, renewal) = decide(take, offers, &sent, running, copy, &found);
+    if !is_open(&sent) {
+        let texts = Vec::from_iter(renewal.warning.into_iter().chain(kept_companions(new, running)));
+        renewal.warning = (!texts.is_empty()).then(|| texts.join("; "));
+    }
     Ok(renewal)
+}
+
+/// Names the companions that a forced update does not renew. Those with the `running` image of the first container follow it.
+fn kept_companions(spec: &ServiceSpec, running: &str) -> Option<String> {
+    let all = spec.task.companions.iter();
+    let kept = all.filter(|own| own.container.image != running);
+    let names = Vec::from_iter(kept.map(|own| own.name.as_str())).join(", ");
+    (!names.is_empty()).then(|| format!("only a deploy of the files renews the images of {names}"))
 }
 
 /// Whether the image was built or loaded in the cluster. Only the leader pins such a name.
@@ -215,7 +226,7 @@ mod tests {
             (PINNED, "force", false, (OfNodes, true)),
             (PINNED, "mode", false, (Running, false)),
             (PINNED, "label", false, (Running, false)),
-            (PINNED, "container label", false, (Running, false)),
+            (PINNED, "container label", false, (OfNodes, true)),
             ("app:1", "nothing", true, (OfNodes, false)),
             ("app:1", "mode", true, (Running, false)),
             ("app:1", "ports", true, (Running, false)),
@@ -278,6 +289,18 @@ mod tests {
             let said = renewal.warning.unwrap_or_default();
             assert_eq!(said.is_empty(), warning.is_empty(), "{row:?}: {said}");
             assert!(said.contains(warning), "{row:?}: {said}");
+        }
+    }
+
+    #[test]
+    fn a_forced_update_names_the_companions_that_it_does_not_renew() {
+        let mut spec = ServiceSpec::default();
+        for (name, image, is_named) in [("migrate", "app", false), ("proxy", "nginx", true)] {
+            let mut own = model::spec::Companion::default();
+            (own.name, own.container.image) = (name.into(), image.into());
+            spec.task.companions.push(own);
+            let said = kept_companions(&spec, "app").unwrap_or_default();
+            assert_eq!(said.contains(name), is_named, "{name}");
         }
     }
 

@@ -84,11 +84,11 @@ fn with_node_address(service: &str, node: &str) -> Option<Value> {
     is_in_mesh.then_some(shown)
 }
 
-/// Whether a client gets the image of a service without the digest. Docker adds none to the name of a local build, and Terraform compares
+/// Whether a client gets the image of a service without the digest. Docker adds none to a name that came without one, and Terraform compares
 /// that name. The docker command needs the digest: a bare name in its update asks for the newest image.
 fn hides_digest(service: &types::Service, headers: &HeaderMap) -> bool {
-    let names_build = |spec: &types::ServiceSpec| spec.renews_image && spec.unsent != 0;
-    service.spec.as_ref().is_some_and(names_build) && !super::swarm::is_docker_command(headers)
+    let is_bare = |spec: &types::ServiceSpec| spec.renews_image && spec.unsent != 0;
+    service.spec.as_ref().is_some_and(is_bare) && !super::swarm::is_docker_command(headers)
 }
 
 /// `GET /services/{id}`.
@@ -314,7 +314,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_library_reads_a_local_build_without_its_digest() {
+    fn only_a_library_reads_a_bare_name_back_without_its_digest() {
         for (renews_image, unsent, agent, is_hidden) in [
             (true, 1, "Go-http-client/1.1", true),
             (true, 1, "Docker-Client/28.3.1", false),

@@ -145,7 +145,7 @@ impl Pinning {
     /// leader that has no reports from the nodes yet starts no rollout.
     pub fn apply(&self, state: &State, spec: &mut ServiceSpec) -> Option<String> {
         let existing = stored(state, &spec.name);
-        let may_renew = spec.renews_image || Self::is_open(&spec.task.container.image);
+        let is_unresolved = Self::is_open(&spec.task.container.image);
         let old = existing.as_deref().map(|old| &old.task);
         let mut earlier: Vec<Option<String>> = Vec::new();
         if let Some(old) = old {
@@ -163,9 +163,9 @@ impl Pinning {
                 .filter(|text| !warnings.contains(text));
             warnings.extend(warning);
         }
-        // The same image from another client is no change, but a client that sends its digest ends the renewal.
+        // The same image from another client is no change, but a client that sends its digest decides about the renewal.
         spec.renews_image = match &existing {
-            Some(old) if first_image(old) == first_image(spec) => old.renews_image && may_renew,
+            Some(old) if is_unresolved && first_image(old) == first_image(spec) => old.renews_image,
             _ => spec.renews_image && state.level() >= Level::RENEWED_IMAGES,
         };
         let digests = Vec::from_iter(spec.task.images().filter_map(digest_of));
@@ -230,6 +230,7 @@ mod tests {
     use model::{ServiceId, Timestamp};
 
     use super::*;
+    use crate::orchestrate::tests::Sim;
     use crate::txn::Entry;
 
     fn spec(image: &str) -> ServiceSpec {
@@ -242,18 +243,22 @@ mod tests {
     }
 
     #[test]
-    fn a_digest_from_a_client_ends_the_renewal_of_the_same_image() {
+    fn a_client_with_the_digest_decides_about_the_renewal_of_the_same_image() {
+        let mut cluster = (**Sim::new(0).state.cluster().unwrap()).clone();
+        cluster.level = Level::RENEWED_IMAGES;
+        let cluster = Object::Cluster(Arc::new(cluster));
         let pinned = format!("web:1@{}", ImageId([1; 32]));
         for row @ (had, image, sent, wanted) in [
             (true, pinned.as_str(), false, false),
             (true, pinned.as_str(), true, true),
             (true, "web:1", false, true),
-            (false, pinned.as_str(), true, false),
+            (false, pinned.as_str(), true, true),
+            (false, "web:1", true, false),
         ] {
             let (mut old, mut new) = (spec(&pinned), spec(image));
             (old.renews_image, new.renews_image) = (had, sent);
             let service = Service::new(ServiceId(1), Meta::default(), old);
-            let state = State::from_objects(1, [Object::Service(Arc::new(service))]);
+            let state = State::from_objects(1, [cluster.clone(), Object::Service(Arc::new(service))]);
             Pinning::new(
                 &state,
                 &Inventory::default(),

@@ -20,7 +20,7 @@ impl ControlRpc {
         }
     }
 
-    /// Returns the service in `spec` with another image for its first container. None if `image` is empty.
+    /// Returns the service in `spec` with another image for its first container, and for the companions that share it. None if `image` is empty.
     pub(super) fn with_image(
         &self,
         spec: &ObjectSpec,
@@ -30,7 +30,10 @@ impl ControlRpc {
             ObjectSpec::Service(spec) if !image.is_empty() => (**spec).clone(),
             _ => return Ok(None),
         };
-        spec.task.container.image = image;
+        let shared = spec.task.container.image.clone();
+        for container in spec.task.containers_mut().filter(|own| own.image == shared) {
+            container.image.clone_from(&image);
+        }
         let pinning = self.pinning([&spec], Some(ResolveImage::Always))?;
         Ok(Some((spec, pinning)))
     }
