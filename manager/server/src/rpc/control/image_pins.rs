@@ -24,7 +24,7 @@ impl ControlRpc {
     pub(super) fn with_image(
         &self,
         spec: &ObjectSpec,
-        image: String,
+        image: &str,
     ) -> Result<Option<(ServiceSpec, Pinning)>, Status> {
         let mut spec = match spec {
             ObjectSpec::Service(spec) if !image.is_empty() => (**spec).clone(),
@@ -32,7 +32,7 @@ impl ControlRpc {
         };
         let shared = spec.task.container.image.clone();
         for container in spec.task.containers_mut().filter(|own| own.image == shared) {
-            container.image.clone_from(&image);
+            image.clone_into(&mut container.image);
         }
         let pinning = self.pinning([&spec], Some(ResolveImage::Always))?;
         Ok(Some((spec, pinning)))

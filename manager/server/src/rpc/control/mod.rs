@@ -262,7 +262,7 @@ impl Control for ControlRpc {
         };
         let (reference, version) = (request.reference, expected(request.version));
         let pinning = self.pinning_of(&spec, request.no_resolve_image)?;
-        let renewed = self.with_image(&spec, request.image_for_new_tasks)?;
+        let renewed = self.with_image(&spec, &request.image_for_new_tasks)?;
         let may_promote = matches!(&spec, ObjectSpec::Node(node) if node.role == NodeRole::Manager);
         let (kind, rights, client) = (spec.heading().0, id.rights.clone(), id.client_level);
         let read_by_docker = id.docker_deploy.and(version);
