@@ -337,3 +337,71 @@ fn rules_that_block_or_miss_containers_are_named() {
         );
     }
 }
+
+#[test]
+fn skipped_refusals_are_named_and_the_usual_rules_of_other_programs_are_not() {
+    let host = Host::new();
+    let (ban, list, out) = (
+        "some clients",
+        "all but the clients",
+        "does not stop their connections",
+    );
+    for (rules, expected) in [
+        ("-A FORWARD -i eth0 -j DROP", ban),
+        ("-A FORWARD ! -i wg0 -j DROP", ban),
+        ("-A FORWARD -m mark --mark 7 -j DROP", ban),
+        ("-A FORWARD -d 172.16.0.0/12 -j DROP", ban),
+        ("-A FORWARD -p tcp -m conntrack --ctorigdstport 8080 -j DROP", ban),
+        ("-A FORWARD -s 192.0.2.9 -j ACCEPT; -A FORWARD -j DROP", list),
+        ("-I FORWARD -s 192.0.2.9 -j ACCEPT; -P FORWARD DROP", list),
+        ("-A FORWARD -i wg0 -j ACCEPT; -A FORWARD -j REJECT", list),
+        (
+            "-A FORWARD -j own; -A own -s 192.0.2.9 -j RETURN; -A own -j DROP",
+            list,
+        ),
+        (
+            "-A FORWARD -s 192.0.2.9 -o eth1 -j ACCEPT; -A FORWARD -j DROP",
+            "",
+        ),
+        ("-A FORWARD -i wg0 -j ACCEPT; -P FORWARD DROP", ""),
+        ("-A FORWARD -i docker0 -j ACCEPT; -A FORWARD -j REJECT", ""),
+        ("-A FORWARD -i virbr0 -j REJECT", ""),
+        ("-A FORWARD -m conntrack --ctstate INVALID -j DROP", ""),
+        (
+            "-A DOCKER-USER -d 192.168.0.0/16 -j DROP",
+            "connections to 192.168.0.0/16",
+        ),
+        ("-A DOCKER-USER -s 10.5.0.0/24 -d 10.0.0.0/8 -j DROP", out),
+        ("-A DOCKER-USER -p tcp --dport 25 -j REJECT", out),
+        ("-A DOCKER-USER -m conntrack --ctstate NEW -j DROP", out),
+        ("-A DOCKER-USER -i rs-+ -j DROP", out),
+        ("-A DOCKER-USER -i docker0 -j own; -A own -j DROP", out),
+        (
+            "-A DOCKER-USER -s 172.18.0.5 -j RETURN; -A DOCKER-USER -j DROP",
+            out,
+        ),
+        ("-A DOCKER-USER -i eth0 -p tcp --dport 25 -j REJECT", ""),
+        (
+            "-A DOCKER-USER -p tcp -m conntrack --ctorigdstport 8080 -j DROP",
+            "",
+        ),
+        // fail2ban
+        ("-A DOCKER-USER -p tcp -j own; -A own -s 192.0.2.9 -j REJECT", ""),
+        // ufw-docker
+        (
+            "-A DOCKER-USER -m conntrack --ctstate INVALID -j DROP; -A DOCKER-USER -s 172.16.0.0/12 -j RETURN; \
+            -A DOCKER-USER -d 192.168.0.0/16 -j own; -A own -j DROP",
+            "",
+        ),
+    ] {
+        host.run("iptables -F; iptables -P FORWARD ACCEPT; nft add chain ip filter own");
+        host.repair();
+        host.run(&format!("iptables {}", rules.replace(';', "; iptables")));
+        let read = inside(&host.lan.namespace(1), || DockerUserRules::of_host(true));
+        let said = read.unwrap().gap.unwrap_or_default();
+        assert!(
+            said.contains(expected) && said.is_empty() == expected.is_empty(),
+            "{rules}: {said}"
+        );
+    }
+}

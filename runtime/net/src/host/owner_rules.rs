@@ -8,7 +8,7 @@ use ipnet::IpNet;
 
 use crate::host::uplink::{TABLE_PREFIX, Uplink};
 use crate::sys::netlink::Socket;
-use crate::sys::nft::{self, Chain, FoundRule, HookPoint, RuleMatches, Verdict};
+use crate::sys::nft::{self, Chain, Criterion, FoundRule, HookPoint, RuleMatches, Verdict};
 use crate::tables::docker_view;
 use crate::tables::sets::{HOST_INNER, HOST_TARGETS, port_of};
 
@@ -65,47 +65,95 @@ pub(super) fn last_leading_ban(rules: &[FoundRule]) -> Option<&FoundRule> {
     leading.filter(is_ban).last()
 }
 
-/// A refusal behind our accepts that depends on the client's address or on the port, in the rule itself or in a jump that leads to it.
+/// A refusal behind our accepts that would hit only some clients: a ban, or the end of a list of allowed clients. A refusal of all
+/// packets is the default of many hosts, and our accepts exist to pass it.
 fn ban_gap(tables: &mut Socket, base: &Chain, user_chain: &str) -> io::Result<Option<String>> {
     let is_our_accept =
         |rule: &FoundRule| rule.comment.starts_with(COMMENT_PREFIX) && rule.jumps_to().is_none();
+    let mut before = nft::rules(tables, base.family, &base.table, &base.name)?;
+    let Some(place) = before.iter().position(is_our_accept) else {
+        return Ok(None);
+    };
     // Clients pass these chains before our accepts.
     let passed = nft::rules_from(tables, base.family, &base.table, user_chain)?;
     let passed: BTreeSet<_> = passed.into_iter().map(|rule| rule.chain).collect();
-    let rules = nft::rules(tables, base.family, &base.table, &base.name)?;
-    let behind: Vec<_> = rules
-        .into_iter()
-        .skip_while(|rule| !is_our_accept(rule))
-        .collect();
-    let (mut open, mut seen) = (vec![(behind, false)], BTreeSet::new());
+    let behind = met_by_clients(tables, base, before.split_off(place), &passed)?;
+    let before = met_by_clients(tables, base, before, &passed)?;
+    let refusals = || {
+        behind
+            .iter()
+            .filter(|(rule, _)| rule.matches.verdict == Verdict::Refuse)
+    };
+    let advice = |whom: &str, rule: &FoundRule| {
+        format!(
+            "refuses {whom} only after rswarm has accepted the clients of published ports. If that rule in {:.50} is meant for them, move it into {user_chain} of iptables; otherwise name its outgoing link with -o",
+            rule.chain
+        )
+    };
+    if let Some((ban, _)) = refusals().find(|(_, is_picked)| *is_picked) {
+        let source = ban.matches.source.map(|source| source.to_string());
+        return Ok(Some(advice(source.as_deref().unwrap_or("some clients"), ban)));
+    }
+    let has_final_rule = refusals().any(|(rule, _)| !rule.matches.has_condition);
+    let refuses_others = base.drops_by_default
+        || refusals().any(|(rule, _)| !rule.matches.selects_by(&[Criterion::OtherState]));
+    // Each VPN and bridge accepts its link to pass the policy that Docker sets, so that alone is no list of clients.
+    let is_allowance = |rule: &RuleMatches| {
+        matches!(rule.verdict, Verdict::Accept | Verdict::Return)
+            && is_for_clients(rule)
+            && (refuses_others && names_client_or_port(rule) || has_final_rule && !rule.inputs.is_empty())
+    };
+    let allowance = before
+        .iter()
+        .chain(&behind)
+        .find(|(rule, _)| is_allowance(&rule.matches));
+    Ok(allowance.map(|(rule, _)| {
+        advice("all but the clients that a rule allows", rule) + ". A moved list needs its own final DROP"
+    }))
+}
+
+fn names_client_or_port(rule: &RuleMatches) -> bool {
+    rule.selects_by(&[Criterion::Source, Criterion::Original]) || !rule.ports.is_empty()
+}
+
+/// The owner's rules that a client may meet from `rules` on, outside the chains `passed`. Each comes with whether it, or a jump
+/// that leads to it, picks some clients.
+fn met_by_clients(
+    tables: &mut Socket,
+    base: &Chain,
+    rules: Vec<FoundRule>,
+    passed: &BTreeSet<String>,
+) -> io::Result<Vec<(FoundRule, bool)>> {
+    let is_met = |rule: &FoundRule| !rule.comment.starts_with(COMMENT_PREFIX) && may_come_in(&rule.matches);
+    let (mut open, mut seen, mut met) = (vec![(rules, false)], BTreeSet::new(), Vec::new());
     while let Some((rules, is_picked)) = open.pop() {
-        for rule in rules.iter().filter(|rule| is_for_clients(&rule.matches)) {
-            let is_picked = is_picked || rule.matches.source_tests > 0 || !rule.matches.ports.is_empty();
-            if is_picked && rule.matches.verdict == Verdict::Refuse {
-                let whom = rule
-                    .matches
-                    .source
-                    .map_or_else(|| "some clients".to_owned(), |source| source.to_string());
-                return Ok(Some(format!(
-                    "refuses {whom} only after rswarm has accepted the clients of published ports. If that rule in {:.50} is meant for them, move it into {user_chain} of iptables",
-                    rule.chain
-                )));
-            }
+        for rule in rules.into_iter().filter(is_met) {
+            let is_picked = is_picked
+                || names_client_or_port(&rule.matches)
+                || (rule.matches).selects_by(&[Criterion::Input, Criterion::Destination, Criterion::Mark]);
             if let Some(next) = rule.jumps_to()
                 && !passed.contains(next)
                 && seen.insert((next.to_owned(), is_picked))
             {
                 open.push((nft::rules(tables, base.family, &base.table, next)?, is_picked));
             }
+            met.push((rule, is_picked));
         }
     }
-    Ok(None)
+    Ok(met)
+}
+
+/// Whether a rule may be for packets from outside to our link. libvirt writes the rules for its bridges itself.
+fn may_come_in(rule: &RuleMatches) -> bool {
+    let is_outgoing = names_our_link(&rule.inputs)
+        || docker_source(rule).is_some()
+        || rule.inputs.iter().any(|name| name.starts_with("virbr"));
+    !is_outgoing && (rule.outputs.is_empty() || names_our_link(&rule.outputs))
 }
 
 /// Whether the links and addresses of a rule may be those of a client of a published port.
 fn is_for_clients(rule: &RuleMatches) -> bool {
-    let is_outgoing = names_our_link(&rule.inputs) || docker_source(rule).is_some();
-    !is_outgoing && (names_our_link(&rule.outputs) || rule.outputs.is_empty() && rule.destination.is_none())
+    may_come_in(rule) && (names_our_link(&rule.outputs) || rule.destination.is_none())
 }
 
 /// Describes the rules that miss our containers, each with its remedy. `shared` is the table and the forward chain of iptables,
@@ -127,6 +175,7 @@ pub(super) fn gaps(shared: (&str, &str), user_chain: &str, has_docker: bool) -> 
             (table, chain.name.as_str()) == shared && nft::has_sibling(tables, chain, user_chain)?;
         let name = if is_shared { user_chain } else { &chain.name };
         let rules = nft::rules_from(tables, family, table, name)?;
+        let skipped = is_shared.then(|| skipped_gap(&rules, name, &ports)).flatten();
         let rules: Vec<_> = rules.into_iter().map(|rule| rule.matches).collect();
         let mut note = |name: &str, gap: Option<String>| {
             gaps.extend(
@@ -144,7 +193,7 @@ pub(super) fn gaps(shared: (&str, &str), user_chain: &str, has_docker: bool) -> 
         let shows_inner = !has_view || distance >= docker_view::REACH;
         let hidden = hidden_ports(&ports, shows_inner, shows_targets);
         note(name, port_gap(&rules, &hidden));
-        note(name, outgoing_gap(&rules));
+        note(name, outgoing_gap(&rules).or(skipped));
         if is_shared {
             // The other chains of this table, and its rules for bridges, are Docker's.
             let own = nft::rules(tables, family, table, &chain.name)?;
@@ -286,8 +335,66 @@ fn outgoing_gap(rules: &[RuleMatches]) -> Option<String> {
         .filter(|rule| rule.verdict == Verdict::Refuse && bridge_among(&rule.outputs).is_none());
     let source = refusals.find_map(docker_source)?;
     Some(format!(
-        "stops packets from Docker's {source}, but not from containers of rswarm. Replace the rule by an internal network, or by one for `iifname \"rs-*\"` in a forward chain of your own table"
+        "stops packets from Docker's {source}, but not from containers of rswarm. Replace the rule by an internal network, or by one for `iifname \"rs-*\" ct direction original` in a forward chain of your own table"
     ))
+}
+
+/// A refusal that a new connection of a container of Docker would reach from `user_chain`. Those of our containers skip that chain.
+fn skipped_gap(rules: &[FoundRule], user_chain: &str, ports: &[PortNumbers]) -> Option<String> {
+    let (mut open, mut seen) = (vec![user_chain], BTreeSet::new());
+    while let Some(chain) = open.pop() {
+        let met = (rules.iter().filter(|rule| rule.chain == chain))
+            .take_while(|rule| !lets_containers_out(&rule.matches))
+            .filter(|rule| may_go_out(&rule.matches, ports));
+        for rule in met {
+            if rule.matches.verdict == Verdict::Refuse {
+                let target = rule.matches.destination.map(|network| format!(" to {network}"));
+                return Some(format!(
+                    "does not see what containers of rswarm send, so a rule in {chain:.50} does not stop their connections{}. If it should, replace it by an internal network, or by a rule for `iifname \"rs-*\" ct direction original` in a forward chain of your own table; otherwise name its incoming link with -i",
+                    target.unwrap_or_default()
+                ));
+            }
+            open.extend(rule.jumps_to().filter(|next| seen.insert(*next)));
+        }
+    }
+    None
+}
+
+/// Whether a range has the addresses that Docker gives by default.
+fn has_containers(network: IpNet) -> bool {
+    match network {
+        IpNet::V4(network) => network.contains(&docker_view::SHOWN_ADDRESS),
+        IpNet::V6(network) => network.addr().is_unique_local() && network.prefix_len() <= 8,
+    }
+}
+
+/// Whether a rule ends its chain for all that Docker's containers send, as one of ufw-docker does.
+fn lets_containers_out(rule: &RuleMatches) -> bool {
+    let has_all = !rule.has_condition
+        || rule.inputs.is_empty() && rule.source.is_some_and(has_containers)
+        || rule.source.is_none() && rule.inputs.iter().any(|name| name == "br-");
+    matches!(rule.verdict, Verdict::Accept | Verdict::Return)
+        && has_all
+        && rule.outputs.is_empty()
+        && rule.ports.is_empty()
+        && !rule.selects_by(&[Criterion::Destination, Criterion::OtherState])
+}
+
+/// Whether a rule may be meant for the connections that containers open. Rules with `-o` have a warning of their own.
+fn may_go_out(rule: &RuleMatches, ports: &[PortNumbers]) -> bool {
+    let is_published = |port: &u16| {
+        ports
+            .iter()
+            .any(|one| one.target == *port || one.published == *port)
+    };
+    let is_about_clients = rule.selects_by(&[Criterion::Input, Criterion::Source, Criterion::Original])
+        || rule.has_native_conntrack
+        || !rule.ports.is_empty() && rule.ports.iter().all(is_published);
+    let leads_away = rule.destination.is_some_and(|network| !has_containers(network));
+    let names_containers = docker_source(rule).is_some() || names_our_link(&rule.inputs);
+    rule.outputs.is_empty()
+        && !rule.selects_by(&[Criterion::OtherState])
+        && (names_containers || rule.inputs.is_empty() && (leads_away || !is_about_clients))
 }
 
 /// A rule for a port that the packets of its clients do not have in this chain.

@@ -10,7 +10,7 @@ use std::io;
 use super::netlink::{ACK, APPEND, CREATE, DUMP, Message, REQUEST, Socket, attributes, find, short};
 use crate::family::Family;
 use crate::stable_hash::stable_hash;
-pub(crate) use expression::{Expression, R1, RuleMatches, Verdict, W0, W1, W2, W3, W4};
+pub(crate) use expression::{Criterion, Expression, R1, RuleMatches, Verdict, W0, W1, W2, W3, W4};
 
 /// Attributes (linux/netfilter/nf_tables.h). Every object names its table in attribute 1.
 pub(crate) const NFTA_TABLE_NAME: u16 = 1;

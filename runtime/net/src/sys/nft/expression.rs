@@ -370,10 +370,36 @@ pub(crate) enum Field {
     Family,
     Input,
     Output,
+    Mark,
     ConnectionStatus,
     Source(Family),
     Destination(Family),
     Port,
+}
+
+impl Field {
+    fn criterion(self) -> Option<Criterion> {
+        match self {
+            Self::Input => Some(Criterion::Input),
+            Self::Mark => Some(Criterion::Mark),
+            Self::Source(_) => Some(Criterion::Source),
+            Self::Destination(_) => Some(Criterion::Destination),
+            Self::Family | Self::Output | Self::ConnectionStatus | Self::Port => None,
+        }
+    }
+}
+
+/// Something by which a rule selects packets in any way: also negated, or by a range or a set.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Criterion {
+    Input,
+    Source,
+    Destination,
+    Mark,
+    /// An address or port that the connection had before DNAT.
+    Original,
+    /// States of the connection, without `NEW`.
+    OtherState,
 }
 
 /// What rswarm understands of a rule of any program. Negated values and ranges are left out.
@@ -384,8 +410,7 @@ pub(crate) struct RuleMatches {
     pub(crate) outputs: Vec<String>,
     pub(crate) source: Option<IpNet>,
     pub(crate) destination: Option<IpNet>,
-    /// How often it looks at the source address in any way, also negated, or by a range or a set.
-    pub(crate) source_tests: usize,
+    pub(crate) criteria: Vec<Criterion>,
     /// Destination ports.
     pub(crate) ports: Vec<u16>,
     /// The sets that have further interfaces or ports.
@@ -409,6 +434,11 @@ pub(super) fn c_text(bytes: &[u8]) -> String {
 }
 
 impl RuleMatches {
+    /// Whether the rule has one of these criteria.
+    pub(crate) fn selects_by(&self, criteria: &[Criterion]) -> bool {
+        self.criteria.iter().any(|own| criteria.contains(own))
+    }
+
     /// A match is a load, perhaps a mask, and a comparison or a lookup.
     pub(super) fn read(expressions: &[u8]) -> Self {
         let (mut found, mut field, mut bits) = (Self::default(), None, None);
@@ -418,12 +448,14 @@ impl RuleMatches {
             let number = |kind| Some(i32::from_be_bytes(raw(kind).try_into().ok()?));
             let bytes = |kind| find(&raw(kind), NFTA_DATA_VALUE).unwrap_or_default();
             let (loaded, prefix) = (field.take(), bits.take());
+            found.criteria.extend(loaded.and_then(Field::criterion));
             match c_text(&find(expression, NFTA_EXPR_NAME).unwrap_or_default()).as_str() {
                 "meta" => {
                     field = match number(NFTA_META_KEY) {
                         Some(libc::NFT_META_NFPROTO) => Some(Field::Family),
                         Some(libc::NFT_META_IIFNAME) => Some(Field::Input),
                         Some(libc::NFT_META_OIFNAME) => Some(Field::Output),
+                        Some(libc::NFT_META_MARK) => Some(Field::Mark),
                         _ => None,
                     };
                 }
@@ -441,7 +473,6 @@ impl RuleMatches {
                         Some((libc::NFT_PAYLOAD_TRANSPORT_HEADER, 2)) => Some(Field::Port),
                         _ => None,
                     };
-                    found.source_tests += usize::from(matches!(field, Some(Field::Source(_))));
                 }
                 "bitwise" => {
                     let mask = bytes(NFTA_BITWISE_MASK);
@@ -494,7 +525,7 @@ impl RuleMatches {
             IpNet::new(address, prefix.try_into().ok()?).ok()
         };
         match field {
-            Field::Family | Field::ConnectionStatus => {}
+            Field::Family | Field::Mark | Field::ConnectionStatus => {}
             Field::Input => self.inputs.push(c_text(value)),
             Field::Output => self.outputs.push(c_text(value)),
             Field::Source(family) => self.source = network(family),
@@ -510,8 +541,12 @@ impl RuleMatches {
         let is_plain = |inversion_at: usize| info.get(inversion_at) == Some(&0);
         self.has_condition |= name != "comment";
         match (name, info) {
-            ("conntrack", _) => self.has_conntrack_match = true,
-            ("set" | "iprange" | "recent" | "geoip", _) => self.source_tests += 1,
+            ("conntrack", _) => {
+                self.has_conntrack_match = true;
+                self.criteria.extend(conntrack_criterion(info));
+            }
+            ("set" | "iprange" | "recent" | "geoip" | "mac", _) => self.criteria.push(Criterion::Source),
+            ("mark" | "connmark", _) => self.criteria.push(Criterion::Mark),
             ("comment", _) => self.comment = Some(c_text(info)),
             ("tcp" | "udp", _) if port(2) == port(3) && is_plain(if name == "tcp" { 11 } else { 8 }) => {
                 self.ports.extend(port(2));
@@ -524,10 +559,25 @@ impl RuleMatches {
     }
 }
 
-/// `struct xt_conntrack_mtinfo3` (linux/netfilter/xt_conntrack.h) for `--ctstate DNAT --ctdir ORIGINAL`.
+/// Places in `struct xt_conntrack_mtinfo3` (linux/netfilter/xt_conntrack.h).
+const MATCH_FLAGS_AT: usize = 146;
+const INVERT_FLAGS_AT: usize = 148;
+const STATE_MASK_AT: usize = 150;
+
+fn conntrack_criterion(info: &[u8]) -> Option<Criterion> {
+    const STATE: u16 = 1;
+    const ORIGINAL_ADDRESSES_AND_PORT: u16 = (1 << 2) | (1 << 3) | (1 << 9);
+    const STATE_NEW: u16 = 1 << 3;
+    let has = |at: usize, bits: u16| Some(u16::from_ne_bytes(*info.get(at..)?.first_chunk()?) & bits != 0);
+    if has(MATCH_FLAGS_AT, ORIGINAL_ADDRESSES_AND_PORT)? {
+        return Some(Criterion::Original);
+    }
+    let lacks_new = has(STATE_MASK_AT, STATE_NEW)? == has(INVERT_FLAGS_AT, STATE)?;
+    (has(MATCH_FLAGS_AT, STATE)? && lacks_new).then_some(Criterion::OtherState)
+}
+
+/// The data of `-m conntrack --ctstate DNAT --ctdir ORIGINAL`.
 fn redirected_client() -> [u8; 168] {
-    const MATCH_FLAGS_AT: usize = 146;
-    const STATE_MASK_AT: usize = 150;
     const STATE_AND_DIRECTION: u16 = 1 | (1 << 12);
     const STATE_DNAT: u16 = 1 << 7;
     let mut info = [0; 168];
