@@ -30,6 +30,7 @@ pub(crate) fn begin(scratch: &mut Scratch, id: ServiceId, spec: ServiceSpec, now
             Some(UpdateState::Updating | UpdateState::Paused | UpdateState::Canary)
         );
         let stays = forward && s.previous_spec.is_some();
+        forget_shared_ports(s);
         supersede(s, spec, made("update", now), !stays);
         s.has_added_replicas = adds_replicas && can_record;
         s.update = Some(UpdateStatus::begun(
@@ -60,9 +61,17 @@ pub(crate) fn resumed(paused: &UpdateStatus, now: Timestamp) -> UpdateStatus {
 pub(crate) fn replace(scratch: &mut Scratch, id: ServiceId, spec: ServiceSpec, now: Timestamp) {
     scratch.edit_service(id, |s| {
         let is_asleep = s.is_asleep && s.spec.mode == spec.mode && s.spec.autoscale == spec.autoscale;
+        forget_shared_ports(s);
         supersede(s, spec, made("update", now), true);
         (s.update, s.is_asleep) = (None, is_asleep);
     });
+}
+
+/// The ports that a completed update has recorded hold only for a return to the version before it.
+fn forget_shared_ports(s: &mut Service) {
+    if !s.is_between_specs() {
+        s.shared_ports.clear();
+    }
 }
 
 /// Replaces the spec of a service. If `goes_back` is true, a later rollback returns to the old spec.
@@ -175,6 +184,9 @@ pub(crate) fn roll_back(
         message = format!("{message}; {why}");
     }
     scratch.edit_service(id, |s| {
+        if number != s.previous_number() {
+            forget_shared_ports(s);
+        }
         supersede(s, spec, made(&format!("{cause} to {number}"), now), true);
         s.update = Some(UpdateStatus::begun(UpdateState::RollbackStarted, now, message));
     });

@@ -297,6 +297,31 @@ fn a_silent_daemon_keeps_all_old_tasks_if_they_must_stop_at_once() {
 }
 
 #[test]
+fn a_rollback_of_a_completed_update_needs_the_ports_that_its_target_has_shared() {
+    for (updates, want) in [(&["b"][..], ["a", "b"]), (&["b", "c"], ["b", "b"])] {
+        let mut web = server(2);
+        web.rollback.progress_deadline = Duration::from_secs(600);
+        let mut sim = with(1, web);
+        run_listening(&mut sim, 1, |_| port_80_if(true));
+        for &next in updates {
+            sim.update(image(next));
+            run_listening(&mut sim, 20, |name| Listening {
+                has_check: name != "a",
+                ..port_80_if(name == "a")
+            });
+            assert_eq!(sim.rollout(), Some(UpdateState::Completed));
+        }
+        let made = admit::rollback_service(&sim.state, "web", None, None, sim.now);
+        sim.admit(made);
+        run_listening(&mut sim, 90, |name| Listening {
+            has_check: updates.last() == Some(&name),
+            ..Listening::default()
+        });
+        assert_eq!(sim.images(), want);
+    }
+}
+
+#[test]
 fn a_rollback_does_not_need_a_port_that_only_the_rejected_version_has_opened() {
     let ports = |image: &str| port_80_if(image == "b");
     let mut sim = with(1, server(2));

@@ -818,7 +818,10 @@ fn complete(scratch: &mut Scratch, service: &Service, status: &UpdateStatus, now
     // If the rollout gave up on a new task, the old task continues.
     drop_prepared(scratch, service);
     scratch.edit_service(service.id, |s| {
-        s.shared_ports.clear();
+        // A later rollback returns to the version that has listened on them. `--ignore-budget` says that they prove nothing.
+        if state == UpdateState::RollbackCompleted || service.ignores_budget() {
+            s.shared_ports.clear();
+        }
         if let Some(u) = &mut s.update {
             u.state = state;
             u.set_message(message);
