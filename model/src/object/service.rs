@@ -60,7 +60,8 @@ pub struct Service {
     pub unbudgeted_version: Option<u64>,
     /// Whether the last update also raised the number of replicas, and no scaling has followed. See [`Service::is_growing`].
     pub has_added_replicas: bool,
-    /// The declared ports on which several earlier tasks have listened during the incomplete rollout. No task is passive on them.
+    /// The declared ports on which several earlier tasks have listened during the last update. No task of it, or of its rollback,
+    /// is passive on them.
     pub shared_ports: Vec<u16>,
     /// The `-t` of the last command that has stopped the service or replaced its tasks.
     pub stop_timeout: Option<StopTimeout>,

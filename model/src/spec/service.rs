@@ -53,8 +53,8 @@ pub struct ServiceSpec {
     pub slots: super::SlotRules,
     /// Whether a user under the policy of the stack has written the spec. Only the leader sets this. A change restarts no task.
     pub is_confined: bool,
-    /// Whether a forced update resolves the name of the image again: a client of Docker has named a local build, or the file has the pull
-    /// policy `always`. It is set only together with a new image.
+    /// Whether a forced update resolves the name of the image again: a client of Docker has sent the name without a digest, or the
+    /// file has the pull policy `always`.
     pub renews_image: bool,
     /// What a client of Docker has left out of its request. Empty below [`crate::Level::DOCKER_MODEL`].
     pub unsent: UnsentParts,
