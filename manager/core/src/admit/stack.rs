@@ -20,7 +20,7 @@ use super::{
 use crate::network::routes::authorities;
 use crate::orchestrate::shortfall::{has_ended, has_failed_for_good};
 use crate::orchestrate::{is_paused_by_failure, lost_restart, names_other_restart, revision, stop_timeout};
-use crate::state::migrations::{interrupted_by, is_awaited};
+use crate::state::migrations::{interrupted_by, is_awaited, keeps_crashing};
 use crate::state::{
     Kind, Scratch, State, is_used_by_handover, references_of_service, refers_to, user_of_object,
 };
@@ -229,8 +229,14 @@ pub fn deploy_stack_in_its_reading(
 /// Checks a deploy of the stack `name` that a user sends. A preview only warns, and a commit waits instead.
 ///
 /// # Errors
-/// [`Refusal`] if it interrupts a migration. A retry counts too, because nothing tells whether it will fail again.
-pub fn check_migrations_go_on(state: &State, name: &str, deploy: &Admitted) -> Result<(), Refusal> {
+/// [`Refusal`] if it interrupts a migration. One that keeps crashing does not count: its correction would pass only by chance,
+/// between two attempts.
+pub fn check_migrations_go_on(
+    state: &State,
+    name: &str,
+    deploy: &Admitted,
+    now: Timestamp,
+) -> Result<(), Refusal> {
     // Manifests await only hooks, which the steps of a deploy put in order.
     let Some(stack) = state.stack(name).filter(|_| state.release(name).is_none()) else {
         return Ok(());
@@ -243,6 +249,7 @@ pub fn check_migrations_go_on(state: &State, name: &str, deploy: &Admitted) -> R
         .filter(|action| matches!(action, Action::Put(_)));
     let cut = changes.flat_map(|action| interrupted_by(state, action));
     let Some(job) = cut
+        .filter(|job| !keeps_crashing(state, job, now))
         .map(|job| job.spec.name.as_str())
         .find(|job| is_awaited(state, job))
     else {
@@ -255,7 +262,7 @@ pub fn check_migrations_go_on(state: &State, name: &str, deploy: &Admitted) -> R
         Reading::Swarm => format!("service rm {job}"),
     };
     Err(Refusal::not_now(format!(
-        "stack {name} was not changed: service {job} has not finished its run, and this deploy would interrupt it. Deploy again after its end. If it hangs or keeps failing, first run `rswarm {way_out}`, and check its data for half-done work"
+        "stack {name} was not changed: service {job} has not finished its run, and this deploy would interrupt it. Deploy again after its end. If it hangs, first run `rswarm {way_out}`, and check its data for half-done work"
     )))
 }
 

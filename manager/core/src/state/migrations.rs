@@ -1,9 +1,16 @@
 //! What deploys and rollbacks mean for the services that run once.
 
-use model::object::{DeployResult, Key, Object, RevisionKind, Service, Stack};
+use std::time::Duration;
+
+use model::Timestamp;
+use model::object::{DeployResult, Key, Object, RevisionKind, Service, Stack, Task};
+use model::task_state::TaskState;
 
 use super::{State, stack_of_service};
 use crate::txn::Action;
+
+/// Covers late reports, and failures that take no measurable time.
+const RETRY_MARGIN: Duration = Duration::from_secs(5);
 
 fn dependents<'a>(state: &'a State, name: &str) -> Vec<&'a Service> {
     let ids = state.dependents(name).into_iter();
@@ -36,6 +43,28 @@ pub(crate) fn has_unfinished_run(state: &State, service: &Service) -> bool {
         && runs_once(state, service)
 }
 
+/// Whether each running task repeats a failed attempt that `counts`, which gets the retry and then that attempt.
+fn only_retries(state: &State, job: &Service, counts: impl Fn(&Task, &Task) -> bool) -> bool {
+    let mut running = state
+        .tasks_of_service(job.id)
+        .filter(|t| t.is_live() && t.is_running());
+    running.all(|retry| {
+        state.tasks_of_slot(job.id, retry.slot).any(|old| {
+            old.status.state == TaskState::Failed
+                && (old.spec_version, old.iteration) == (retry.spec_version, retry.iteration)
+                && counts(retry, old)
+        })
+    })
+}
+
+/// Whether each running task repeats failed attempts, and has not clearly outlasted them. Such a run may never end.
+pub(crate) fn keeps_crashing(state: &State, job: &Service, now: Timestamp) -> bool {
+    let length = |task: &Task, end: Timestamp| task.running_at.map_or(Duration::ZERO, |from| end.since(from));
+    only_retries(state, job, |retry, old| {
+        length(retry, now) <= length(old, old.over_at()) * 2 + RETRY_MARGIN
+    })
+}
+
 fn ends_tasks(old: &Service, new: Option<&Service>) -> bool {
     new.is_none_or(|new| !old.spec.task.runs_like(&new.spec.task))
 }
@@ -58,12 +87,14 @@ pub(crate) fn interrupted_by<'a>(state: &'a State, action: &Action) -> Vec<&'a S
         return Vec::new();
     };
     let mut affected = vec![&**old];
-    // A job may be waiting for the repair of its database.
+    // If the database is not ready, or the job has failed with it, the change may be the repair.
     if state.tasks_of_service(id).any(|t| t.is_ready()) {
-        let is_of_stack = |job: &&Service| {
-            stack_of_service(job) == stack_of_service(old) && job.spec.one_off_of().is_none()
+        let is_served = |job: &&Service| {
+            stack_of_service(job) == stack_of_service(old)
+                && job.spec.one_off_of().is_none()
+                && !only_retries(state, job, |_, _| true)
         };
-        affected.extend(dependents(state, &old.spec.name).into_iter().filter(is_of_stack));
+        affected.extend(dependents(state, &old.spec.name).into_iter().filter(is_served));
     }
     affected.retain(|job| has_unfinished_run(state, job));
     affected

@@ -270,7 +270,39 @@ fn project(step: &str) -> StackSpec {
 }
 
 #[test]
-fn the_retry_of_a_migration_is_guarded_until_a_user_stops_it() {
+fn a_crashing_migration_and_its_dependency_can_be_corrected_at_any_moment() {
+    for read in [project, files] {
+        let deploy = |sim: &mut Sim, step: &str| {
+            let mut stack = read(step);
+            let job = &mut stack.services[0].task;
+            job.restart.condition = model::spec::RestartCondition::OnFailure;
+            job.depends_on = vec![Dependency {
+                service: "shop_web".into(),
+                ..Dependency::default()
+            }];
+            admit::deploy_stack(&sim.state, stack, true, sim.now, &mut sim.ids).unwrap()
+        };
+        let mut sim = Sim::new(1);
+        sim.write_at(Level::OURS);
+        let first = deploy(&mut sim, "a,a,job,runs:brief");
+        sim.commit(first.txn);
+        sim.run(30);
+        let mut has_met_attempt = false;
+        for _ in 0..60 {
+            sim.run(1);
+            for (step, delay) in [("a,b,job", 0), ("b,a,job,runs:brief", 30)] {
+                let next = deploy(&mut sim, step);
+                let at = sim.now + Duration::from_secs(delay);
+                admit::check_migrations_go_on(&sim.state, "shop", &next, at).unwrap();
+                has_met_attempt |= next.warnings.concat().contains("shop_job has not finished");
+            }
+        }
+        assert!(has_met_attempt);
+    }
+}
+
+#[test]
+fn a_retry_that_outlasts_the_failures_is_guarded_until_a_user_stops_it() {
     let (mut sim, mut first) = (Sim::new(1), project("a,a,job,runs:brief"));
     sim.write_at(Level::OURS);
     first.services[0].task.restart.condition = model::spec::RestartCondition::OnFailure;
@@ -279,7 +311,7 @@ fn the_retry_of_a_migration_is_guarded_until_a_user_stops_it() {
     sim.run(15);
     let is_refused = |sim: &mut Sim| {
         let next = admit::deploy_stack(&sim.state, project("a,b,job"), true, sim.now, &mut sim.ids).unwrap();
-        admit::check_migrations_go_on(&sim.state, "shop", &next).is_err()
+        admit::check_migrations_go_on(&sim.state, "shop", &next, sim.now + Duration::from_secs(30)).is_err()
     };
     assert!((0..30).any(|_| {
         sim.run(1);
@@ -318,7 +350,7 @@ fn a_stack_file_of_swarm_replaces_neither_a_running_migration_nor_its_dependency
         ("a,a,job,runs:a,three", false),
     ] {
         let next = deploy(&mut sim, step);
-        let refusal = admit::check_migrations_go_on(&sim.state, "shop", &next).err();
+        let refusal = admit::check_migrations_go_on(&sim.state, "shop", &next, sim.now).err();
         let found = refusal.map(|why| why.to_string().contains("service rm shop_job`"));
         assert_eq!(found, is_refused.then_some(true), "{step}");
     }
@@ -339,7 +371,7 @@ fn a_deploy_of_a_project_replaces_no_running_migration() {
         sim.commit(made.unwrap().txn);
         sim.run(30);
         let next = admit::deploy_stack(&sim.state, project(second), true, sim.now, &mut sim.ids);
-        let refusal = admit::check_migrations_go_on(&sim.state, "shop", &next.unwrap()).err();
+        let refusal = admit::check_migrations_go_on(&sim.state, "shop", &next.unwrap(), sim.now).err();
         let found = refusal.map(|why| why.to_string().contains("compose -p shop stop job`"));
         assert_eq!(found, is_refused.then_some(true), "{first} {second}");
     }

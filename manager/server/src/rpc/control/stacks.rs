@@ -94,7 +94,7 @@ impl ControlRpc {
         let mut deploy = self.first_step_decision(request, origin)?;
         Ok(Box::new(move |state, now, ids| {
             let admitted = deploy(state, now, ids)?;
-            admit::check_migrations_go_on(state, name.as_deref().unwrap_or_default(), &admitted)?;
+            admit::check_migrations_go_on(state, name.as_deref().unwrap_or_default(), &admitted, now)?;
             Ok(admitted)
         }))
     }
