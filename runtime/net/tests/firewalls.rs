@@ -385,6 +385,29 @@ fn skipped_refusals_are_named_and_the_usual_rules_of_other_programs_are_not() {
             "-A DOCKER-USER -p tcp -m conntrack --ctorigdstport 8080 -j DROP",
             "",
         ),
+        // Docker Swarm
+        (
+            "-P FORWARD DROP; -N DOCKER-INGRESS; -A FORWARD -j DOCKER-INGRESS; \
+            -A DOCKER-INGRESS -p tcp --dport 9000 -j ACCEPT",
+            "",
+        ),
+        // libvirt, with a bridge that its user has named
+        (
+            "-N LIBVIRT_FWO; -A FORWARD -j LIBVIRT_FWO; -A LIBVIRT_FWO -i lab0 -j REJECT",
+            "",
+        ),
+        // firewalld on iptables
+        (
+            "-N FORWARD_ZONES; -A FORWARD -i lo -j ACCEPT; -A FORWARD -j FORWARD_ZONES; -A FORWARD -j REJECT; \
+            -A FORWARD_ZONES -i eth0 -g own; -A own -j REJECT",
+            "",
+        ),
+        // ufw
+        (
+            "-P FORWARD DROP; -A FORWARD -j own; -A own -m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT; \
+            -A own -p icmp --icmp-type echo-request -j ACCEPT",
+            "",
+        ),
         // fail2ban
         ("-A DOCKER-USER -p tcp -j own; -A own -s 192.0.2.9 -j REJECT", ""),
         // ufw-docker

@@ -16,6 +16,17 @@ use crate::tables::sets::{HOST_INNER, HOST_TARGETS, port_of};
 pub(super) const COMMENT_PREFIX: &str = "rswarm: ";
 /// Tables in which Docker itself names its bridges.
 const TABLES_OF_DOCKER: [&str; 2] = ["docker-bridges", "firewalld"];
+/// Beginnings of the chains that Docker, libvirt and firewalld fill themselves. The owner cannot move their rules.
+const GENERATED_CHAINS: [&str; 8] = [
+    "DOCKER-FORWARD",
+    "DOCKER-INGRESS",
+    "DOCKER-ISOLATION",
+    "LIBVIRT_",
+    "FORWARD_ZONES",
+    "FORWARD_POLICIES",
+    "FORWARD_IN_ZONES",
+    "RFC3964_IPv4",
+];
 /// The kernel's bound on nested jumps.
 const JUMPS_MAX: u8 = 16;
 /// How many findings a warning lists.
@@ -133,6 +144,7 @@ fn met_by_clients(
                 || (rule.matches).selects_by(&[Criterion::Input, Criterion::Destination, Criterion::Mark]);
             if let Some(next) = rule.jumps_to()
                 && !passed.contains(next)
+                && !GENERATED_CHAINS.iter().any(|name| next.starts_with(name))
                 && seen.insert((next.to_owned(), is_picked))
             {
                 open.push((nft::rules(tables, base.family, &base.table, next)?, is_picked));
@@ -147,6 +159,7 @@ fn met_by_clients(
 fn may_come_in(rule: &RuleMatches) -> bool {
     let is_outgoing = names_our_link(&rule.inputs)
         || docker_source(rule).is_some()
+        || rule.inputs == ["lo"]
         || rule.inputs.iter().any(|name| name.starts_with("virbr"));
     !is_outgoing && (rule.outputs.is_empty() || names_our_link(&rule.outputs))
 }
