@@ -62,6 +62,8 @@ mod joining;
 mod keys;
 #[path = "cluster/laptop.rs"]
 mod laptop;
+#[path = "cluster/late_mounts.rs"]
+mod late_mounts;
 #[path = "cluster/levels.rs"]
 mod levels;
 #[path = "cluster/log_drivers.rs"]
@@ -719,6 +721,11 @@ const ALL: &[(&str, Start, Scenario)] = &[
         "hooks run around a task",
         Start::Cluster(1, 1),
         hooks::hooks_run_around_a_task,
+    ),
+    (
+        "an update to a missing subpath stops nothing",
+        Start::Cluster(1, 0),
+        late_mounts::a_missing_subpath_stops_nothing,
     ),
     (
         "a task with several containers outlives its daemon",
