@@ -46,30 +46,27 @@ pub(super) fn find_for_commit(view: &ClusterView, converted: &mut Converted) -> 
     Ok(())
 }
 
-/// Whether a service has replicas that write to a path, and no constraint.
+/// Whether a service is a single replica that writes to a path and has no constraint.
 fn is_untied_writer(service: &Service) -> bool {
     let (spec, paths) = (&service.spec, service.spec.task.host_paths());
     let writes =
         |mount: &Mount| !mount.read_only && mount.node_path().is_some_and(|path| paths.contains(&path));
     spec.task.mounts().any(writes)
         && spec.task.placement.constraints.is_empty()
-        && matches!(spec.mode, ServiceMode::Replicated { .. })
+        && spec.mode == (ServiceMode::Replicated { replicas: 1 })
 }
 
-/// The specs of the deployed services. An untied writer gets a constraint for the node of its last task, unless it has several
-/// replicas that have run on different nodes: their files are shared, or split already.
+/// The specs of the deployed services. An untied writer gets a constraint for the node of its last task.
 pub(super) fn tied_to_their_nodes(view: &ClusterView) -> Result<Vec<Arc<ServiceSpec>>, Halt> {
     let writers = view.deployed.iter().filter(|service| is_untied_writer(service));
     let writers = Vec::from_iter(writers.map(|service| service.id));
     let mut specs = view.stored();
     for (service, spec) in view.deployed.iter().zip(&mut specs) {
         if writers.contains(&service.id) {
-            let started = need(view.tasks.as_ref(), ViewQuestion::Tasks(writers.clone()))?
+            let last = need(view.tasks.as_ref(), ViewQuestion::Tasks(writers.clone()))?
                 .iter()
-                .filter(|task| task.service == service.id && task.running_at.is_some());
-            let last = started.clone().max_by_key(|task| task.running_at).filter(|last| {
-                service.spec.mode.replicas() == Some(1) || started.clone().all(|task| task.node == last.node)
-            });
+                .filter(|task| task.service == service.id && task.running_at.is_some())
+                .max_by_key(|task| task.running_at);
             // A new constraint would repeat a finished migration.
             let node = last
                 .filter(|task| service.is_stopped || task.status.state != TaskState::Complete)
@@ -174,7 +171,7 @@ fn choose(spec: &ServiceSpec, here: Option<NodeId>, earlier: &[Arc<ServiceSpec>]
 mod tests {
     use std::cell::RefCell;
 
-    use model::object::{Meta, NodeDescription, NodeIdentity, NodeSpec, NodeStatus, Task};
+    use model::object::{Meta, NodeDescription, NodeIdentity, NodeSpec, NodeStatus};
 
     use super::*;
 
@@ -231,30 +228,6 @@ mod tests {
                 choose(&web, Some(NodeId(1)), &[with_node_id(&old, &nodes)]),
                 wanted
             );
-        }
-    }
-
-    #[test]
-    fn a_commit_ties_replicas_that_have_written_on_only_one_node() {
-        for row @ (replicas, nodes, wanted) in [(1, [1, 2], Some(2)), (2, [2, 2], Some(2)), (2, [1, 2], None)]
-        {
-            let mut web = Arc::unwrap_or_clone(spec(("web", "/srv", None)));
-            web.mode = ServiceMode::Replicated { replicas };
-            let (service, mut view) = (model::ServiceId(1), ClusterView::default());
-            view.deployed
-                .push(Arc::new(Service::new(service, Meta::default(), web)));
-            for (at, node) in (1..).zip(nodes) {
-                view.tasks.get_or_insert_default().push(Arc::new(Task {
-                    service,
-                    node: Some(NodeId(node)),
-                    running_at: Some(model::Timestamp(at)),
-                    ..Task::default()
-                }));
-            }
-            let Ok(tied) = tied_to_their_nodes(&view) else {
-                panic!("{row:?}: the view lacks an answer");
-            };
-            assert_eq!(tied[0].task, spec(("web", "/srv", wanted)).task, "{row:?}");
         }
     }
 
