@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use model::Timestamp;
-use model::object::{CheckStanding, QuotedText};
-use model::spec::{Healthcheck, NetProbe};
+use model::object::{CheckStanding, QuotedText, Task};
+use model::spec::{Healthcheck, Mount, MountKind, NetProbe};
 
 /// Result of the health check of a running container.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -89,6 +89,20 @@ const EXTRA_PAUSE_MIN: Duration = Duration::from_millis(5);
 /// The pause before the next extra probe, when the check has `waited` so long for its first regular one.
 pub fn extra_pause(waited: Duration) -> Duration {
     (waited / 2).max(EXTRA_PAUSE_MIN)
+}
+
+/// Whether one of the `serving` tasks shows that the program of `task` outlives the pause before its first regular probe. Only then
+/// may it have extra probes: a program that answers and crashes at once must replace no task.
+///
+/// Another task says nothing about a program that may fail at its data, or at a port of the host.
+pub fn is_proven<'a>(task: &Task, mut serving: impl Iterator<Item = &'a Task>) -> bool {
+    let has_data = |mount: &Mount| {
+        !mount.read_only && matches!(mount.kind, MountKind::Volume { .. } | MountKind::Bind { .. })
+    };
+    let version = |task: &Task| (task.service, task.spec_version);
+    !task.spec.host_network
+        && !task.spec.mounts().any(has_data)
+        && serving.any(|other| other.id != task.id && version(other) == version(task))
 }
 
 /// Counts the failed probes of one container, and decides whether the container is healthy.
@@ -343,6 +357,40 @@ mod tests {
             let now = Timestamp(at * 1000);
             c.observe(success, now);
             assert_eq!((c.health, c.pause(now)), (want, pause), "at {at} s");
+        }
+    }
+
+    #[test]
+    fn only_a_serving_task_of_the_same_version_proves_a_program() {
+        let task = |id, service, spec_version| Task {
+            id: model::TaskId(id),
+            service: model::ServiceId(service),
+            spec_version,
+            ..Task::default()
+        };
+        let new = task(1, 1, 2);
+        let (mut in_host_network, mut with_data) = (new.clone(), new.clone());
+        std::sync::Arc::make_mut(&mut in_host_network.spec).host_network = true;
+        let spec = std::sync::Arc::make_mut(&mut with_data.spec);
+        spec.container.mounts.push(Mount {
+            kind: MountKind::Bind {
+                source: "/srv".into(),
+                propagation: String::new(),
+                non_recursive: false,
+                create_source: false,
+            },
+            target: "/data".into(),
+            read_only: false,
+        });
+        for (name, starting, serving, wanted) in [
+            ("same version", &new, task(2, 1, 2), true),
+            ("old version", &new, task(2, 1, 1), false),
+            ("other service", &new, task(2, 2, 2), false),
+            ("itself", &new, task(1, 1, 2), false),
+            ("host network", &in_host_network, task(2, 1, 2), false),
+            ("data", &with_data, task(2, 1, 2), false),
+        ] {
+            assert_eq!(is_proven(starting, std::iter::once(&serving)), wanted, "{name}");
         }
     }
 

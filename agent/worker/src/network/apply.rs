@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use agent_core::closed_ports::leave_out_closed;
+use agent_core::health::is_proven;
 use agent_core::host_network::{
     HostContainer, TakenPorts, add_host_containers, add_links, add_names_of_attachments,
 };
@@ -425,14 +426,20 @@ impl TaskNetwork {
         self.plane.is_connected(addresses.collect()).await
     }
 
-    /// Whether a task uses the network namespace of the host.
-    pub(crate) fn is_in_host_network(&self, task: TaskId) -> bool {
-        self.inputs.lock().host_network.contains(&task)
+    /// Whether a task [`is_proven`] by those that receive connections on this host.
+    pub(crate) fn is_proven(&self, task: TaskId) -> bool {
+        let inputs = self.inputs.lock();
+        let tasks = &inputs.set.tasks;
+        let serving = inputs.serving.iter().filter_map(|id| tasks.get(id));
+        tasks
+            .get(&task)
+            .is_some_and(|task| is_proven(task, serving.map(|other| &**other)))
     }
 
     /// Opens a TCP connection from the network namespace of a task.
     pub(crate) async fn dial(&self, task: TaskId, address: SocketAddr) -> std::io::Result<TcpStream> {
-        if self.is_in_host_network(task) {
+        let is_in_host_network = self.inputs.lock().host_network.contains(&task);
+        if is_in_host_network {
             return TcpStream::connect((Ipv4Addr::LOCALHOST, address.port())).await;
         }
         self.plane.dial(&task.to_string(), address).await

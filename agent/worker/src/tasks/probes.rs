@@ -224,8 +224,7 @@ async fn run(
         let (limit, at) = (counter.timeout(), boottime());
         let pause = counter.pause(at);
         let has_answered = match counter.extra_probe(at) {
-            // A port of the host may belong to the predecessor, and the new program needs time to fail at it.
-            Some(probe) if !context.network.is_in_host_network(target.task) => {
+            Some(probe) if context.network.is_proven(target.task) => {
                 passes_within(pause, limit, || ask(context, target, probe)).await
             }
             Some(_) | None => {
