@@ -372,8 +372,9 @@ fn speed_with_standby(site: &Site, name: &str, verify: &str, pairs: usize) {
                     site.wait("a scheduled check has ended", || {
                         site.volume()["Copies"][0]["ProvenAt"].is_string()
                     });
-                    site.wait_for_sync();
                 }
+                // The first copy takes longer than a round, so the time until the next one is no whole interval.
+                site.wait_for_sync();
                 with_standby();
             } else {
                 with_standby();
