@@ -412,6 +412,7 @@ fn view_changed(state: &State, service: &Service) -> u64 {
     state.non_tasks_changed().max(state.tasks_changed(service.id))
 }
 
+/// Views are kept: [`view_changed`] must know of each case in which this reads the time, or the tasks of another service.
 fn endpoints_by(state: &State, service: &Service, routing: &Routing) -> ServiceEndpoints {
     let vips = |network: NetworkId| {
         let all = service.endpoint.vips.iter().filter(move |(n, _)| *n == network);
