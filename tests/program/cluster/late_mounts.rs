@@ -17,7 +17,7 @@ pub(crate) fn a_missing_subpath_stops_nothing(bed: &Bed) -> Outcome {
 
     bed.ok(1, &format!("service update -d --mount-add {} app", mount("new")))?;
     let mut shown = String::new();
-    until("the new task is rejected", 2 * PATIENCE, || {
+    until("the new task is rejected", PATIENCE, || {
         shown = bed.ok(1, "service ps --no-trunc app")?;
         Ok(is(shown.contains("Rejected"), true).map_err(|_| shown.clone()))
     })?;
