@@ -306,6 +306,8 @@ pub fn for_node_by(
     view: &mut dyn FnMut(&Service) -> Arc<ServiceEndpoints>,
 ) -> AssignmentSet {
     let mut set = AssignmentSet::default();
+    // A login depends only on the image and the stack, so replicas share one search.
+    let mut searched = BTreeSet::new();
     for task in state
         .tasks_of_node(node)
         .filter(|t| t.status.state >= TaskState::Assigned)
@@ -326,6 +328,9 @@ pub fn for_node_by(
                 }
             }
             for container in task.spec.containers() {
+                if !searched.insert((&container.image, container.labels.get(STACK_LABEL))) {
+                    continue;
+                }
                 if let Some(login) = login_of_parent(state, container) {
                     set.secrets.insert(login.id, Arc::new(login));
                     continue;
