@@ -1,9 +1,10 @@
 //! Remembers the state files of containers that were read before. Lists of containers read these files again and again.
 
 use std::collections::BTreeMap;
+use std::ffi::OsString;
 use std::fs;
 use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -21,7 +22,8 @@ type Version = (u64, u64, i64, i64);
 #[derive(Debug)]
 pub(crate) struct KnownFiles<T> {
     name: &'static str,
-    known: Mutex<BTreeMap<PathBuf, (Version, Arc<T>)>>,
+    /// The keys are not paths, because each comparison of paths parses them.
+    known: Mutex<BTreeMap<OsString, (Version, Arc<T>)>>,
 }
 
 impl<T: DeserializeOwned> KnownFiles<T> {
@@ -35,11 +37,11 @@ impl<T: DeserializeOwned> KnownFiles<T> {
     /// Returns the content of the file in the folder of a container. `None` if the file does not exist.
     pub(crate) fn read(&self, dir: &Path) -> Result<Option<Arc<T>>, DamagedFile> {
         let Ok(found) = fs::metadata(dir.join(self.name)) else {
-            self.known.lock().remove(dir);
+            self.known.lock().remove(dir.as_os_str());
             return Ok(state_dir::load(dir, self.name)?.map(Arc::new));
         };
         let version = (found.ino(), found.len(), found.ctime(), found.ctime_nsec());
-        if let Some((known, value)) = self.known.lock().get(dir)
+        if let Some((known, value)) = self.known.lock().get(dir.as_os_str())
             && *known == version
         {
             return Ok(Some(value.clone()));
@@ -51,7 +53,7 @@ impl<T: DeserializeOwned> KnownFiles<T> {
         if known.len() >= FILES_MAX {
             known.clear();
         }
-        known.insert(dir.to_owned(), (version, value.clone()));
+        known.insert(dir.as_os_str().to_owned(), (version, value.clone()));
         Ok(Some(value))
     }
 }
