@@ -26,9 +26,13 @@ struct TxnRecord {
     now_ms: u64,
     #[prost(message, repeated, tag = "2")]
     expect: Vec<ExpectRecord>,
-    #[prost(message, repeated, tag = "3")]
-    actions: Vec<ActionRecord>,
+    /// Each is an encoded [`ActionRecord`]. A decoded one takes kilobytes, so only one exists at a time.
+    #[prost(bytes = "bytes", repeated, tag = "3")]
+    actions: Vec<Bytes>,
 }
+
+/// The tag of [`TxnRecord::actions`].
+const ACTIONS_TAG: u32 = 3;
 
 #[derive(Clone, PartialEq, Message)]
 struct ExpectRecord {
@@ -45,19 +49,15 @@ struct ActionRecord {
 }
 
 #[derive(Clone, PartialEq, prost::Oneof)]
-#[allow(
-    clippy::large_enum_variant,
-    reason = "prost's oneofs hold their messages in place; most are of the largest variant"
-)]
 enum ActionKind {
     #[prost(message, tag = "1")]
-    Put(types::Object),
+    Put(Box<types::Object>),
     #[prost(message, tag = "2")]
     Delete(types::Key),
     #[prost(message, tag = "3")]
-    TaskStatus(TaskStatusRecord),
+    TaskStatus(Box<TaskStatusRecord>),
     #[prost(message, tag = "4")]
-    NodeSeen(NodeSeenRecord),
+    NodeSeen(Box<NodeSeenRecord>),
     #[prost(message, tag = "5")]
     Answer(AnswerRecord),
     #[prost(message, tag = "6")]
@@ -129,38 +129,34 @@ pub(crate) fn encode_txn(now: Timestamp, txn: &Txn, state: &State) -> Vec<u8> {
     };
     let mut action = |action: &Action| ActionRecord {
         kind: Some(match action {
-            Action::Put(object) => ActionKind::Put(for_log(object, state, &changed, &mut specs)),
+            Action::Put(object) => ActionKind::Put(Box::new(for_log(object, state, &changed, &mut specs))),
             Action::Delete(key) => ActionKind::Delete((*key).into()),
-            Action::TaskStatus { node, task, status } => ActionKind::TaskStatus(TaskStatusRecord {
+            Action::TaskStatus { node, task, status } => ActionKind::TaskStatus(Box::new(TaskStatusRecord {
                 node: node.to_string(),
                 task: task.to_string(),
                 status: Some(status.into()),
-            }),
+            })),
             Action::Answer(answer) => ActionKind::Answer(AnswerRecord::new(0, answer)),
             Action::Audit(record) => ActionKind::Audit((&**record).into()),
             Action::NodeSeen {
                 node,
                 description,
                 status,
-            } => ActionKind::NodeSeen(NodeSeenRecord {
+            } => ActionKind::NodeSeen(Box::new(NodeSeenRecord {
                 node: node.to_string(),
                 description: description.as_deref().map(Into::into),
                 status: Some(status.into()),
-            }),
+            })),
         }),
     };
-    let mut record = TxnRecord {
+    let record = TxnRecord {
         now_ms: now.0,
         expect: txn.expect.iter().map(expect).collect(),
         actions: Vec::new(),
     };
     let mut bytes = record.encode_to_vec();
-    // Messages that follow each other are read as one. An action takes kilobytes until it is encoded, so only one exists at a time.
-    (record.now_ms, record.expect) = (0, Vec::new());
     for one in &txn.actions {
-        record.actions.clear();
-        record.actions.push(action(one));
-        record.encode(&mut bytes).expect("a vector grows as needed");
+        prost::encoding::message::encode(ACTIONS_TAG, &action(one), &mut bytes);
     }
     bytes
 }
@@ -186,9 +182,11 @@ pub(crate) fn decode_txn(bytes: &[u8], state: &State) -> Result<(Timestamp, Txn)
         Some(task.unwrap_or_default())
     };
     let mut read_task = |task: types::Task| specs.read_task(task, &mut known);
-    let actions = (record.actions.into_iter())
-        .map(|action| decode_action(action, &mut read_task))
-        .collect::<Result<_, _>>()?;
+    let mut actions = Vec::with_capacity(record.actions.len());
+    for encoded in record.actions {
+        let action = ActionRecord::decode(encoded).map_err(|e| e.to_string())?;
+        actions.push(decode_action(action, &mut read_task)?);
+    }
     Ok((Timestamp(record.now_ms), Txn { expect, actions }))
 }
 
@@ -202,10 +200,12 @@ fn decode_action(
             .kind
             .ok_or("an action has an unknown kind, perhaps from a newer version")?
         {
-            ActionKind::Put(types::Object {
-                object: Some(types::object::Object::Task(task)),
-            }) => Action::Put(Object::Task(read_task(task).map_err(wire)?)),
-            ActionKind::Put(object) => Action::Put(object.try_into().map_err(wire)?),
+            ActionKind::Put(object) => Action::Put(match *object {
+                types::Object {
+                    object: Some(types::object::Object::Task(task)),
+                } => Object::Task(read_task(task).map_err(wire)?),
+                other => other.try_into().map_err(wire)?,
+            }),
             ActionKind::Delete(key) => Action::Delete(key.try_into().map_err(wire)?),
             ActionKind::TaskStatus(r) => Action::TaskStatus {
                 node: r.node.parse().map_err(|e: model::IdError| e.to_string())?,

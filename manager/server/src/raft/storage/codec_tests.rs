@@ -583,3 +583,30 @@ fn the_histories_of_a_service_and_its_stack_stay_readable_for_earlier_releases()
         assert!(types::Object::from(&object).encoded_len() < OLD_RECORD_MAX);
     }
 }
+
+#[test]
+fn actions_are_small_in_memory_and_stored_as_repeated_messages() {
+    #[derive(Clone, PartialEq, Message)]
+    struct Stored {
+        #[prost(uint64, tag = "1")]
+        now_ms: u64,
+        #[prost(message, repeated, tag = "3")]
+        actions: Vec<ActionRecord>,
+    }
+    assert!(size_of::<ActionRecord>() <= 256);
+    let keys = [Key::Task(TaskId(1)), Key::Task(TaskId(2))];
+    let record = |key: Key| ActionRecord {
+        kind: Some(ActionKind::Delete(key.into())),
+    };
+    let stored = Stored {
+        now_ms: 7,
+        actions: keys.map(record).into(),
+    };
+    let txn = Txn {
+        expect: Vec::new(),
+        actions: keys.map(Action::Delete).into(),
+    };
+    let bytes = encode_txn(Timestamp(7), &txn, &State::new());
+    assert_eq!(bytes, stored.encode_to_vec());
+    assert_eq!(decode_txn(&bytes, &State::new()), Ok((Timestamp(7), txn)));
+}
