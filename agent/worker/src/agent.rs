@@ -1,7 +1,6 @@
 //! The agent of a node: creates all parts of the agent, runs them, and removes all containers and networks when the
 //! node leaves its cluster.
 
-use std::collections::BTreeMap;
 use std::fs::DirBuilder;
 use std::net::IpAddr;
 use std::os::unix::fs::DirBuilderExt;
@@ -366,16 +365,9 @@ impl Agent {
         Ok(())
     }
 
-    /// Adds an event of the cluster to those of this host.
-    pub fn add_cluster_event(
-        &self,
-        kind: &str,
-        action: &str,
-        id: &str,
-        attributes: BTreeMap<String, String>,
-    ) {
-        let events = &self.parts.containers.events;
-        events.add_of_cluster(kind, action, id, attributes);
+    /// Adds events of the cluster to those of this host, and sets their times. All managers report the same ones.
+    pub fn add_cluster_events(&self, events: Vec<proto::host::Event>) {
+        self.parts.containers.events.add_all(events);
     }
 
     /// The role that the managers give to this node. `None` until a manager has sent it.

@@ -111,7 +111,13 @@ impl EventLog {
 
     /// Adds an event of this host that happens now.
     pub(crate) fn add(&self, kind: &str, action: &str, id: &str, attributes: BTreeMap<String, String>) {
-        self.add_event(kind, action, id, attributes, false);
+        self.add_all(vec![Event {
+            kind: kind.into(),
+            action: action.into(),
+            id: id.into(),
+            attributes,
+            ..Event::default()
+        }]);
     }
 
     /// Adds an event about a container. `more` has the attributes of this event alone.
@@ -165,37 +171,16 @@ impl EventLog {
         self.add("image", action, id, attributes);
     }
 
-    /// Adds an event of the cluster. All managers report the same ones.
-    pub(crate) fn add_of_cluster(
-        &self,
-        kind: &str,
-        action: &str,
-        id: &str,
-        attributes: BTreeMap<String, String>,
-    ) {
-        self.add_event(kind, action, id, attributes, true);
-    }
-
-    fn add_event(
-        &self,
-        kind: &str,
-        action: &str,
-        id: &str,
-        attributes: BTreeMap<String, String>,
-        cluster: bool,
-    ) {
+    /// Adds events that happen now, and sets their times.
+    pub(crate) fn add_all(&self, mut events: Vec<Event>) {
         let mut state = self.state.lock();
-        // The wall clock may stand still or jump back, but positions must grow.
-        let time_ns = (now().0.saturating_mul(1_000_000)).max(state.last_ns + 1);
-        let event = Event {
-            kind: kind.into(),
-            action: action.into(),
-            id: id.into(),
-            attributes,
-            time_ns,
-            cluster,
-        };
-        let written = state.files.append(&event);
+        let (now_ns, mut time_ns) = (now().0.saturating_mul(1_000_000), state.last_ns);
+        for event in &mut events {
+            // The wall clock may stand still or jump back, but positions must grow.
+            time_ns = now_ns.max(time_ns + 1);
+            event.time_ns = time_ns;
+        }
+        let written = state.files.append(&events);
         if let (Err(error), false) = (&written, state.is_failing) {
             tracing::warn!(%error, "cannot write the events of this host to its data folder: clients that ask for the past will miss them");
         }
@@ -203,10 +188,12 @@ impl EventLog {
         if state.is_failing {
             state.unwritten_ns = time_ns;
         }
-        if state.recent.len() >= RECENT_MAX {
-            state.recent.pop_front();
+        for event in events {
+            if state.recent.len() >= RECENT_MAX {
+                state.recent.pop_front();
+            }
+            state.recent.push_back(Arc::new(event));
         }
-        state.recent.push_back(Arc::new(event));
         state.last_ns = time_ns;
         drop(state);
         self.last.send_replace(time_ns);
@@ -346,5 +333,15 @@ mod tests {
             add(&log, &"x".repeat(1 << 20));
         }
         assert_eq!(slower.ready(), Err(FellBehind));
+    }
+
+    #[test]
+    fn events_that_are_added_together_are_stored_with_positions_of_their_own() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("events");
+        EventLog::open(path.clone()).add_all(vec![Event::default(); 3]);
+        let (_, stored) = RecordSeries::open::<Event>(path);
+        assert_eq!(stored.len(), 3);
+        assert!(stored.is_sorted_by(|a, b| a.time_ns < b.time_ns));
     }
 }

@@ -369,13 +369,7 @@ async fn run_until_signal(args: Args, socket: PathBuf) -> Result<u8, DaemonError
             }),
     );
     let roles = tokio::spawn(follow_role(manager.clone(), agent.role()));
-    let (reporter, reported) = (manager.clone(), agent.clone());
-    tokio::spawn(async move {
-        let report = |event: ClusterEvent| {
-            reported.add_cluster_event(event.kind, event.action, &event.id, event.attributes);
-        };
-        reporter.report_events(report).await;
-    });
+    tokio::spawn(report_events(manager.clone(), agent.clone()));
     let last_agent = agent.clone();
     let agents = tokio::spawn(follow(manager.clone(), agent, stopping));
     tracing::info!(node = %manager.node_id(), socket = %socket.display(), "the daemon is ready");
@@ -480,6 +474,22 @@ fn serve_port(manager: &Manager, agent: &Agent, mut ended: watch::Receiver<bool>
             _ = ended.wait_for(|e| *e) => {}
         }
     });
+}
+
+/// Adds the events of the cluster to those of this host.
+async fn report_events(manager: Manager, agent: Agent) {
+    let for_clients = |event: ClusterEvent| proto::host::Event {
+        kind: event.kind.into(),
+        action: event.action.into(),
+        id: event.id,
+        attributes: event.attributes,
+        time_ns: 0,
+        cluster: true,
+    };
+    let report = |events: Vec<ClusterEvent>| {
+        agent.add_cluster_events(events.into_iter().map(for_clients).collect());
+    };
+    manager.report_events(report).await;
 }
 
 /// Changes this node to a manager or a worker, as the managers decide.

@@ -14,6 +14,8 @@ use crate::blocking::in_place;
 
 /// Size in bytes from which a file is full. It then replaces the older file.
 const FILE_MAX: u64 = 8 << 20;
+/// Size in bytes from which one write takes no further message.
+const WRITE_FULL: usize = 64 << 10;
 
 /// The writer of a series of protobuf messages.
 pub(crate) struct RecordSeries {
@@ -94,16 +96,27 @@ impl RecordSeries {
         (Self { path, file: None }, messages)
     }
 
-    /// Adds a message. After an error, such as a full disk, the series has no part of it.
-    pub(crate) fn append(&mut self, message: &impl Message) -> io::Result<()> {
-        let bytes = encode(message);
+    /// Adds messages with few writes. After an error, such as a full disk, the last ones are missing, and the series has no part of them.
+    pub(crate) fn append(&mut self, messages: &[impl Message]) -> io::Result<()> {
+        let mut bytes = Vec::new();
+        for (at, message) in messages.iter().enumerate() {
+            bytes.extend(encode(message));
+            if bytes.len() >= WRITE_FULL || at + 1 == messages.len() {
+                self.write(&bytes)?;
+                bytes.clear();
+            }
+        }
+        Ok(())
+    }
+
+    fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
         in_place(|| {
             if self.newer()?.1 >= FILE_MAX {
                 self.file = None;
                 fs::rename(&self.path, older(&self.path))?;
             }
             let (file, size) = self.newer()?;
-            if let Err(error) = file.write_all(&bytes) {
+            if let Err(error) = file.write_all(bytes) {
                 return file.set_len(*size).and(Err(error));
             }
             *size += bytes.len() as u64;
@@ -164,7 +177,7 @@ mod tests {
             );
             let (mut series, found) = RecordSeries::open::<Event>(path);
             assert_eq!(found, [event("a")], "{end:?}");
-            series.append(&event("c")).unwrap();
+            series.append(&[event("c")]).unwrap();
             let [_, newer] = series.files();
             assert_eq!(newer.read(), (vec![event("a"), event("c")], None));
             assert_eq!(
@@ -180,9 +193,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let (mut series, _) = RecordSeries::open::<Event>(dir.path().join("events"));
         let large = event(&"x".repeat(usize::try_from(FILE_MAX / 2).unwrap()));
-        for _ in 0..5 {
-            series.append(&large).unwrap();
-        }
+        series.append(&vec![large; 5]).unwrap();
         assert_eq!(series.files().map(|file| file.read::<Event>().0.len()), [2, 1]);
     }
 

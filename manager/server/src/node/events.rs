@@ -12,14 +12,12 @@ use crate::raft::LogEvent;
 const PAUSE: Duration = Duration::from_millis(200);
 
 impl Manager {
-    /// Calls `report` for each event of the cluster while this host is a manager. Needs a runtime with several threads.
-    /// Never returns.
-    pub async fn report_events(&self, report: impl Fn(ClusterEvent)) {
-        // `report` writes to a file. Handing the other tasks of this thread over once for each event would cost more than the
-        // write of an operator itself.
+    /// Calls `report` with the events of each change of the cluster while this host is a manager. Needs a runtime with several threads,
+    /// because `report` may block. Never returns.
+    pub async fn report_events(&self, report: impl Fn(Vec<ClusterEvent>)) {
         let report_all = |events: Vec<ClusterEvent>| {
             if !events.is_empty() {
-                tokio::task::block_in_place(|| events.into_iter().for_each(&report));
+                tokio::task::block_in_place(|| report(events));
             }
         };
         let mut membership = self.membership();
