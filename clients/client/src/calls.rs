@@ -144,8 +144,10 @@ pub struct Transport {
 impl Transport {
     /// Makes a call. A daemon of level 4 or 5 answers PERMISSION_DENIED to a call that it does not know, which becomes UNIMPLEMENTED here.
     async fn send(self, request: Request<Body>) -> Result<Response<Body>, BoxError> {
-        let is_own_daemon = matches!(*self.route, Route::Inside(..));
-        let needed = release::first_level_of(request.uri().path()).filter(|_| !is_own_daemon);
+        if matches!(*self.route, Route::Inside(..)) {
+            return self.carry(request).await;
+        }
+        let needed = release::first_level_of(request.uri().path());
         let response = self.carry(request).await?;
         let code = response.headers().get("grpc-status");
         let is_denied = code.is_some_and(|code| Code::from_bytes(code.as_bytes()) == Code::PermissionDenied);
@@ -170,13 +172,14 @@ impl Transport {
         }
         match &*self.route {
             Route::Socket(path) => {
-                let connect = || proto::channel::connect(path);
+                // Without the box, each call would allocate and copy the room for a handshake.
+                let connect = || Box::pin(proto::channel::connect(path));
                 let channel = self.channel.get_or_try_init(connect).await.map_err(unsent)?;
                 Ok(channel.clone().oneshot(request).await?)
             }
             Route::Port(port) => {
                 let trust = port.trust.as_ref().map_err(|error| unsent(error.clone()))?;
-                let connect = || proto::user_port::connect(&port.url, trust);
+                let connect = || Box::pin(proto::user_port::connect(&port.url, trust));
                 let channel = port.channel.get_or_try_init(connect).await.map_err(unsent)?;
                 if let Some(value) = &port.authorization {
                     request.headers_mut().insert(header::AUTHORIZATION, value.clone());

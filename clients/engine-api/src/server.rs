@@ -3,11 +3,12 @@
 use std::convert::Infallible;
 use std::future::Future;
 use std::io;
+use std::sync::LazyLock;
 
 use axum::Router;
 use axum::body::{Body, to_bytes};
 use axum::extract::{DefaultBodyLimit, State};
-use axum::http::{HeaderValue, Request, StatusCode, header};
+use axum::http::{HeaderName, HeaderValue, Request, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::serve::{IncomingStream, Listener};
@@ -72,6 +73,7 @@ fn answer_all(
 }
 
 fn router() -> Router {
+    let texts = axum::middleware::map_request_with_state(ServiceTexts::default(), add_texts);
     Router::new()
         .route("/_ping", get(system::ping))
         .route("/version", get(system::version))
@@ -85,9 +87,12 @@ fn router() -> Router {
         .route("/swarm/update", post(swarm::update))
         .route("/swarm/unlock", post(swarm::unlock))
         .route("/swarm/unlockkey", get(swarm::unlock_key))
-        .route("/services", get(services::list))
+        .route("/services", get(services::list).route_layer(texts.clone()))
         .route("/services/create", post(services::create))
-        .route("/services/{id}", get(services::inspect).delete(services::remove))
+        .route(
+            "/services/{id}",
+            get(services::inspect).route_layer(texts).delete(services::remove),
+        )
         .route("/services/{id}/update", post(services::update))
         .route("/tasks", get(tasks::list))
         .route("/tasks/{id}", get(tasks::inspect))
@@ -119,10 +124,6 @@ fn router() -> Router {
         .fallback(missing)
         .method_not_allowed_fallback(missing)
         .layer(DefaultBodyLimit::max(BODY_MAX))
-        .layer(axum::middleware::map_request_with_state(
-            ServiceTexts::default(),
-            add_texts,
-        ))
         // Without this call, axum wraps the handler in its layers again for each request.
         .with_state(())
 }
@@ -207,16 +208,25 @@ async fn read_short_body(request: Request<Body>) -> Result<Request<Body>, ApiErr
 
 /// Adds the headers by which clients recognize the engine and its version.
 fn with_headers(mut response: Response) -> Response {
-    let headers = response.headers_mut();
-    if let Ok(version) = HeaderValue::try_from(Version::MAX.to_string()) {
-        headers.insert("api-version", version);
+    static HEADERS: LazyLock<[(HeaderName, HeaderValue); 4]> = LazyLock::new(|| {
+        let version = Version::MAX.to_string();
+        let texts = [
+            ("api-version", version.as_str()),
+            ("ostype", "linux"),
+            ("docker-experimental", "false"),
+            (
+                "server",
+                concat!("rswarm/", env!("CARGO_PKG_VERSION"), " (linux)"),
+            ),
+        ];
+        texts.map(|(name, text)| {
+            let value = HeaderValue::from_str(text).expect("the texts are plain ASCII");
+            (HeaderName::from_static(name), value)
+        })
+    });
+    for (name, value) in &*HEADERS {
+        response.headers_mut().insert(name, value.clone());
     }
-    headers.insert("ostype", HeaderValue::from_static("linux"));
-    headers.insert("docker-experimental", HeaderValue::from_static("false"));
-    headers.insert(
-        header::SERVER,
-        HeaderValue::from_static(concat!("rswarm/", env!("CARGO_PKG_VERSION"), " (linux)")),
-    );
     response
 }
 

@@ -137,6 +137,7 @@ where
 }
 
 impl Gateway {
+    /// Each call allocates and copies this future, which is as large as its largest branch. So the large branches are boxed.
     async fn pass(&self, mut request: Request, inner: impl Handlers) -> Result<Response, Status> {
         let _timer = Timer::start(&CALLS);
         let caller = self.caller(&request);
@@ -157,13 +158,11 @@ impl Gateway {
         identity::drop_claimed_user(&mut request);
         match request.extensions().get() {
             Some(&User::Visitor { token, address }) => {
-                return self
-                    .pass_visitor((token.map(Bearer::Secret), address), request, inner)
+                return Box::pin(self.pass_visitor((token.map(Bearer::Secret), address), request, inner))
                     .await;
             }
             Some(&User::Author { token, address }) => {
-                return self
-                    .pass_visitor((Some(Bearer::Author(token)), address), request, inner)
+                return Box::pin(self.pass_visitor((Some(Bearer::Author(token)), address), request, inner))
                     .await;
             }
             Some(User::Local(_) | User::Remote { .. }) | None => {}
@@ -216,7 +215,7 @@ impl Gateway {
         }
         if rpc.answered_by == AnsweredBy::NamedHost {
             request.extensions_mut().insert(origin.clone());
-            return self.pass_host_call(rpc, &origin, request, inner).await;
+            return Box::pin(self.pass_host_call(rpc, &origin, request, inner)).await;
         }
         if rpc.audited == Audited::Always {
             self.manager

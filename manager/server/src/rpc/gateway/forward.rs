@@ -51,7 +51,7 @@ impl Gateway {
         match (rpc.answered_by, other) {
             (AnsweredBy::NamedHost, Some(node)) => {
                 identity::add_user(&mut request);
-                self.pass_to_host(request, node).await
+                Box::pin(self.pass_to_host(request, node)).await
             }
             (AnsweredBy::Leader, None) => {
                 identity::add_user(&mut request);
@@ -59,7 +59,7 @@ impl Gateway {
             }
             (AnsweredBy::Receiver, None) if BETTER_BY_LEADER.contains(&rpc.path) => {
                 identity::add_user(&mut request);
-                self.try_leader(request, inner).await
+                Box::pin(self.try_leader(request, inner)).await
             }
             (AnsweredBy::Receiver | AnsweredBy::NamedHost | AnsweredBy::Undeclared, None) => {
                 let Ok(response) = inner.call(request).await;
@@ -177,7 +177,7 @@ impl Gateway {
                 // If the connection breaks or another manager becomes the leader, it is unknown whether the request was
                 // carried out. The next attempt finds that out, because it has the same request id.
                 tokio::select! {
-                    answer = complete_answer(channel, rebuild(&parts, &body)) => {
+                    answer = Box::pin(complete_answer(channel, rebuild(&parts, &body))) => {
                         answer.ok().map(|answer| self.explained(answer, parts.uri.path(), node))
                     }
                     _ = role_now.wait_for(|now| now.leader || now.leader_id != role.leader_id) => None,
@@ -192,7 +192,7 @@ impl Gateway {
             if *log.role().borrow() != role && began.elapsed() < limit {
                 continue;
             }
-            log.wait_before_retry(role, began, limit).await?;
+            Box::pin(log.wait_before_retry(role, began, limit)).await?;
         }
     }
 }
