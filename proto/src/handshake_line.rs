@@ -24,8 +24,9 @@ const SIGNS_MAX: usize = 30;
 const PATIENT_TURNS: usize = 32;
 /// The same for all other callers. Each handshake needs about a millisecond of CPU time.
 const URGENT_TURNS: usize = 256;
-/// Time after which a handshake continues without its turn, so that distant or stalled callers do not hold up the line.
-const TURN_LIMIT: Duration = Duration::from_millis(100);
+/// Time after which a handshake continues without its turn, so that stalled callers do not hold up the line. It must be far
+/// longer than all turns take on a busy node, or the line would admit callers faster than the node serves them.
+const TURN_LIMIT: Duration = Duration::from_secs(1);
 
 /// The turns of one port. Patient callers take none from the others.
 pub(crate) struct HandshakeLine {

@@ -83,7 +83,9 @@ pub struct Views {
     peers_of: u64,
     /// Time when `common.leaving` was computed, and the index of the last log entry that it includes.
     leaving_of: (Timestamp, u64),
-    /// Index of the last log entry that `common.routing` and `common.audiences` include.
+    /// Removed services that still have tasks.
+    removed: Vec<ServiceId>,
+    /// Index of the last log entry that `removed`, `common.routing` and `common.audiences` include.
     routing_of: u64,
 }
 
@@ -215,18 +217,20 @@ impl Views {
             }
             if self.routing_of < state.services_changed() {
                 known.audiences = Audiences::of(state, &known.routing);
+                self.removed = state.removed_services();
             }
+            (self.removed).retain(|id| state.tasks_of_service(*id).next().is_some());
             self.routing_of = state.index();
         }
         if self.leaving_of.1 < state.index() {
-            let gone = state.removed_services();
+            let gone = &self.removed;
             // A newly removed service is included at once, because its tasks still have clients.
             let told: BTreeSet<ServiceId> = known.leaving.iter().map(|s| s.id).collect();
             if now.since(self.leaving_of.0) >= age || !gone.iter().all(|id| told.contains(id)) {
                 self.leaving_of = (now, state.index());
                 let fresh: Vec<_> = gone
-                    .into_iter()
-                    .filter_map(|id| leaving(state, id, &known.routing))
+                    .iter()
+                    .filter_map(|id| leaving(state, *id, &known.routing))
                     .collect();
                 if !fresh.iter().eq(known.leaving.iter().map(|s| &**s)) {
                     known.leaving = Arc::new(fresh.into_iter().map(Arc::new).collect());
@@ -373,7 +377,7 @@ pub fn for_node_by(
         .chain(own.iter().copied())
         .collect();
     let candidates = candidates.into_iter().filter_map(|id| state.service(id));
-    for service in candidates.filter(|s| is_needed(s) || audiences::reaches(s, &near)) {
+    for service in candidates.filter(|s| audiences::reaches(s, &near) || is_needed(s)) {
         set.services.insert(service.id, view(service));
     }
     for service in common.leaving.iter().filter(|s| leaves(s, &near)) {
@@ -414,10 +418,10 @@ fn view_changed(state: &State, service: &Service) -> u64 {
     if !service.holds_ports(state.level()) {
         return state.index();
     }
-    state.non_tasks_changed().max(state.tasks_changed(service.id))
+    state.view_inputs_changed().max(state.tasks_changed(service.id))
 }
 
-/// Views are kept: [`view_changed`] must know of each case in which this reads the time, or the tasks of another service.
+/// Views are kept: [`view_changed`] must know of each case in which this reads the time, a config, or the tasks of another service.
 fn endpoints_by(state: &State, service: &Service, routing: &Routing) -> ServiceEndpoints {
     let vips = |network: NetworkId| {
         let all = service.endpoint.vips.iter().filter(move |(n, _)| *n == network);
@@ -661,9 +665,11 @@ pub fn affected(state: &State, changes: &Changes) -> Affected {
     for change in &changes.items {
         for object in change.before.iter().chain(change.after.iter()) {
             match object {
-                Object::Service(_) | Object::Network(_) | Object::Secret(_) | Object::Config(_) => {
+                Object::Service(_) | Object::Network(_) | Object::Secret(_) => {
                     affected.everyone = true;
                 }
+                // A new config reaches a node with the first task that names it.
+                Object::Config(_) => affected.everyone |= change.before.is_some(),
                 Object::Task(t) => {
                     affected.nodes.extend(t.node);
                     if seen_by_routes(change.before.as_ref()) != seen_by_routes(change.after.as_ref()) {

@@ -70,7 +70,7 @@ pub struct State {
     calendar_offset: CalendarOffset,
     nodes_changed: u64,
     services_changed: u64,
-    non_tasks_changed: u64,
+    view_inputs_changed: u64,
     certificates_changed: u64,
     tasks_changed: OrdMap<ServiceId, u64>,
     cluster: Option<Arc<Cluster>>,
@@ -302,9 +302,9 @@ impl State {
     pub(crate) fn services_changed(&self) -> u64 {
         self.services_changed
     }
-    /// The same as [`Self::nodes_changed`] for all objects but tasks.
-    pub(crate) fn non_tasks_changed(&self) -> u64 {
-        self.non_tasks_changed
+    /// The same as [`Self::nodes_changed`] for all objects but tasks and configs.
+    pub(crate) fn view_inputs_changed(&self) -> u64 {
+        self.view_inputs_changed
     }
     /// The same as [`Self::nodes_changed`] for the tasks of a service.
     pub(crate) fn tasks_changed(&self, id: ServiceId) -> u64 {
@@ -688,8 +688,8 @@ impl State {
     }
 
     fn note_change(&mut self, key: Key) {
-        if !matches!(key, Key::Task(_)) {
-            self.non_tasks_changed = self.index;
+        if !matches!(key, Key::Task(_) | Key::Config(_)) {
+            self.view_inputs_changed = self.index;
         }
         if matches!(key, Key::Node(_) | Key::Cluster) {
             self.nodes_changed = self.index;

@@ -26,7 +26,7 @@ use crate::raft::{Log, LogEvent, Subscription};
 
 /// Maximum number of frames that wait for a slow agent. If there are more, only the stream of this agent waits.
 const FRAMES_QUEUED: usize = 1;
-/// Maximum number of nodes to which assignments are sent at the same time. This limits the used memory: a message about
+/// Maximum number of nodes to which first, or later, assignments are sent at the same time. This limits the used memory: a message about
 /// services with thousands of tasks takes megabytes until it is sent, and one change may concern a thousand nodes.
 const SENDING_MAX: usize = 16;
 /// Maximum pause after a message to a node, so that the next message carries all changes of that time. Without changes, no message is
@@ -55,7 +55,12 @@ pub(crate) struct Assignments {
     /// Notified when a node has confirmed a challenge.
     pub(crate) challenge_confirmed: Notify,
     streams: Mutex<JoinSet<()>>,
+    /// Turns for the first message of a stream, so that arriving nodes do not wait behind a change for all others.
+    arriving: Semaphore,
+    /// Turns for later messages.
     sending: Semaphore,
+    /// Held while a message is made. Streams that waited for `views` instead would block all threads, and Raft with them.
+    making: tokio::sync::Mutex<()>,
 }
 
 /// What one stream has sent to its node.
@@ -81,8 +86,15 @@ impl Assignments {
             challenges: Mutex::default(),
             challenge_confirmed: Notify::new(),
             streams: Mutex::default(),
+            arriving: Semaphore::new(SENDING_MAX),
             sending: Semaphore::new(SENDING_MAX),
+            making: tokio::sync::Mutex::default(),
         }
+    }
+
+    /// Waits until the nodes that have asked for their first assignments have had their turn.
+    pub(super) async fn wait_for_arrived(&self) {
+        drop(self.arriving.acquire().await);
     }
 
     /// Opens the assignment stream of a node. The first message contains all assignments.
@@ -118,10 +130,19 @@ impl Assignments {
             lists,
         };
         while let Some(is_leaving) = self.sessions.is_leaving(node, &session) {
+            let turns = if sent.set.is_some() {
+                &self.sending
+            } else {
+                &self.arriving
+            };
             // The semaphore is never closed, so this cannot fail.
-            let mut turn = self.sending.acquire().await.ok();
+            let mut turn = turns.acquire().await.ok();
+            let making = self.making.lock().await;
+            // Raft and commands go first.
+            tokio::task::yield_now().await;
             let began = Instant::now();
             let (frames, acknowledge) = self.next_message(&mut sent, is_leaving);
+            drop(making);
             let turn_ends = tokio::time::Instant::now() + TAKE_LIMIT;
             for frame in frames {
                 let mut taken = std::pin::pin!(send.send(Ok(Box::new(frame))));

@@ -10,7 +10,7 @@ use model::object::NodeState;
 use proto::dispatch::NewLeaderRequest;
 use proto::dispatch::announcements_client::AnnouncementsClient;
 
-use super::Sessions;
+use super::{Assignments, Sessions};
 
 /// Maximum number of nodes that the leader calls at the same time, so that it has time for their registrations.
 const CALLS_MAX: usize = 32;
@@ -21,13 +21,13 @@ const RETRY: Duration = Duration::from_millis(250);
 
 /// Calls the nodes each time this manager becomes the leader, and ends their sessions each time it stops leading. Returns
 /// when the Raft log has stopped.
-pub(super) async fn run(sessions: Arc<Sessions>) {
+pub(super) async fn run(sessions: Arc<Sessions>, assignments: Arc<Assignments>) {
     let mut role = sessions.log.role();
     while let Ok(now) = role.wait_for(|r| r.leader || r.stopped).await.map(|r| *r)
         && now.leader
     {
         let lead = async {
-            announce(&sessions, now.term).await;
+            announce(&sessions, &assignments, now.term).await;
             std::future::pending::<()>().await;
         };
         tokio::select! {
@@ -38,7 +38,7 @@ pub(super) async fn run(sessions: Arc<Sessions>) {
     }
 }
 
-async fn announce(sessions: &Sessions, term: u64) {
+async fn announce(sessions: &Sessions, assignments: &Assignments, term: u64) {
     let log = &sessions.log;
     // A manager that has been replaced already must not call nodes away from the real leader.
     while log.confirm().await.is_err() {
@@ -56,7 +56,11 @@ async fn announce(sessions: &Sessions, term: u64) {
         .filter(|node| matches!(node.status.state, NodeState::Ready | NodeState::Disconnected))
         .map(|node| node.id)
         .collect();
-    let calls = futures::stream::iter(nodes).for_each_concurrent(CALLS_MAX, |node| call(sessions, node));
+    let calls = futures::stream::iter(nodes).for_each_concurrent(CALLS_MAX, |node| async move {
+        // A leader that is behind with the nodes that have come calls no further ones.
+        assignments.wait_for_arrived().await;
+        call(sessions, node).await;
+    });
     calls.await;
 }
 

@@ -115,7 +115,10 @@ impl Dispatcher {
             dispatcher.data_plane.clone(),
         ));
         tasks.spawn(volumes::send_duties(dispatcher.sessions.clone()));
-        tasks.spawn(leader_change::run(dispatcher.sessions.clone()));
+        tasks.spawn(leader_change::run(
+            dispatcher.sessions.clone(),
+            dispatcher.assignments.clone(),
+        ));
         // The subscription begins before any node can register, so no node misses a change.
         let subscription = dispatcher.log.subscribe();
         tasks.spawn(dispatcher.assignments.clone().run(subscription));
