@@ -189,6 +189,19 @@ fn a_completed_job_runs_again_only_as_its_label_says() {
 }
 
 #[test]
+fn a_wish_for_renewed_images_leaves_a_completed_job_as_it_is() {
+    let mut sim = Sim::new(2);
+    sim.write_at(model::Level::OURS);
+    for renews_image in [false, true] {
+        let mut stack = with_job(RUNS_ON_CHANGE, "one");
+        stack.services[2].renews_image = renews_image;
+        sim.deploys(stack, false);
+    }
+    assert_eq!(sim.tasks("shop_seed").iter().map(|t| t.iteration).max(), Some(1));
+    assert!(!sim.spec_of("shop_seed").renews_image);
+}
+
+#[test]
 fn a_job_for_upgrades_gets_no_task_at_the_first_deploy() {
     let mut sim = Sim::new(2);
     for wanted in [None, Some(2), Some(3)] {

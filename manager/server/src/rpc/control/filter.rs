@@ -282,7 +282,7 @@ fn has_label(labels: &Labels, wanted: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use model::object::{Config, Meta};
+    use model::object::{Config, Meta, Service};
     use model::spec::ConfigSpec;
     use std::sync::Arc;
 
@@ -351,6 +351,44 @@ mod tests {
         ];
         for (row, filters, expected) in rows {
             assert_eq!(names(filters).unwrap(), *expected, "{row}");
+        }
+    }
+
+    #[test]
+    fn tasks_are_found_by_the_ids_of_their_services_only_with_the_right_to_see_them() {
+        let service = |n: u128| {
+            let spec = ServiceSpec {
+                name: format!("s{n}"),
+                ..ServiceSpec::default()
+            };
+            Object::Service(Arc::new(Service::new(ServiceId(n), Meta::default(), spec)))
+        };
+        let task = |n: u128| {
+            Object::Task(Arc::new(Task {
+                id: model::TaskId(n),
+                service: ServiceId(n),
+                service_name: format!("s{n}"),
+                ..Task::default()
+            }))
+        };
+        let state = State::from_objects(1, [service(1), service(2), task(1), task(2), task(3)]);
+        let id = |n: u128| ServiceId(n).to_string();
+        let no_rights = model::access::Rights::default();
+        for (row, values, is_indexed, wanted) in [
+            ("one ID twice", [id(1), id(1)], true, vec![1]),
+            ("two IDs", [id(2), id(1)], true, vec![1, 2]),
+            ("an ID and a name", [id(1), "s2".to_owned()], false, vec![1, 2]),
+            ("a removed service", [id(1), id(3)], false, vec![1, 3]),
+        ] {
+            let filters = values.map(|value| Filter {
+                key: "service".into(),
+                value,
+            });
+            assert_eq!(service_ids(&state, &filters).is_some(), is_indexed, "{row}");
+            let wanted: Vec<Object> = wanted.into_iter().map(task).collect();
+            assert_eq!(list(&state, types::Kind::Task, &filters), Ok(wanted), "{row}");
+            let hidden = super::list(Sight::new(&state, &no_rights), types::Kind::Task, &filters);
+            assert_eq!(hidden, Ok(Vec::new()), "{row}");
         }
     }
 

@@ -30,10 +30,7 @@ impl ControlRpc {
             ObjectSpec::Service(spec) if !image.is_empty() => (**spec).clone(),
             _ => return Ok(None),
         };
-        let shared = spec.task.container.image.clone();
-        for container in spec.task.containers_mut().filter(|own| own.image == shared) {
-            image.clone_into(&mut container.image);
-        }
+        replace_first_image(&mut spec, image);
         let pinning = self.pinning([&spec], Some(ResolveImage::Always))?;
         Ok(Some((spec, pinning)))
     }
@@ -46,6 +43,13 @@ impl ControlRpc {
     ) -> Result<Pinning, Status> {
         let cluster = self.manager.require_cluster()?;
         Ok(cluster.dispatcher.images.pinning(services, when))
+    }
+}
+
+fn replace_first_image(spec: &mut ServiceSpec, image: &str) {
+    let shared = spec.task.container.image.clone();
+    for container in spec.task.containers_mut().filter(|own| own.image == shared) {
+        image.clone_into(&mut container.image);
     }
 }
 
@@ -66,4 +70,24 @@ pub(super) fn with_warnings(
         admitted.warnings.extend(warnings);
         admitted
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use model::spec::Companion;
+
+    use super::*;
+
+    #[test]
+    fn only_companions_with_the_same_image_follow_the_first_container() {
+        let mut spec = ServiceSpec::default();
+        spec.task.container.image = "app:1".into();
+        for image in ["app:0", "app:1"] {
+            let mut companion = Companion::default();
+            companion.container.image = image.into();
+            spec.task.companions.push(companion);
+        }
+        replace_first_image(&mut spec, "app:2");
+        assert_eq!(Vec::from_iter(spec.task.images()), ["app:2", "app:0", "app:2"]);
+    }
 }
