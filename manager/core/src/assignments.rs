@@ -819,6 +819,65 @@ mod tests {
         }
     }
 
+    fn apply_one(state: &mut State, action: Action) -> Changes {
+        let txn = Txn {
+            expect: Vec::new(),
+            actions: vec![action],
+        };
+        let (index, now) = (state.index() + 1, Timestamp(1));
+        state.apply(&Entry { index, now, txn }).expect("an entry")
+    }
+
+    #[test]
+    fn a_new_config_wakes_nobody_and_keeps_the_views() {
+        let service = Service::new(ServiceId(1), Meta::default(), model::spec::ServiceSpec::default());
+        let mut state = State::from_objects(1, [Object::Service(service.clone().into())]);
+        let mut views = Views::default();
+        views.of(&state, &service, Timestamp(1), Duration::ZERO);
+        let config = Object::Config(Arc::new(model::object::Config {
+            id: model::ConfigId(1),
+            meta: Meta::default(),
+            owner: None,
+            is_earlier: false,
+            spec: Arc::default(),
+        }));
+        for (name, everyone) in [("new", false), ("changed", true)] {
+            let changes = apply_one(&mut state, Action::Put(config.clone()));
+            let nodes = BTreeSet::new();
+            assert_eq!(affected(&state, &changes), Affected { nodes, everyone }, "{name}");
+            views.of(&state, &service, Timestamp(2), Duration::ZERO);
+            assert_eq!(views.known[&service.id].1, 1, "{name}: the index of the view");
+        }
+    }
+
+    #[test]
+    fn a_removed_service_is_known_until_its_last_task_is_gone() {
+        let service = Service::new(ServiceId(1), Meta::default(), model::spec::ServiceSpec::default());
+        let task = Object::Task(Arc::new(Task {
+            node: Some(NodeId(1)),
+            ..a_task()
+        }));
+        let sim = crate::orchestrate::tests::Sim::new(1);
+        let rest = || sim.state.objects().chain([task.clone()]);
+        for is_restored in [false, true] {
+            let mut views = Views::default();
+            let mut counts = |state: &State| {
+                let common = views.common(state, Timestamp(1), Duration::ZERO);
+                (views.removed.len(), common.leaving.len())
+            };
+            let mut state = State::from_objects(10, rest().chain([Object::Service(service.clone().into())]));
+            assert_eq!(counts(&state), (0, 0));
+            if is_restored {
+                state = State::from_snapshot(20, Timestamp(1), rest());
+            } else {
+                apply_one(&mut state, Action::Delete(Key::Service(service.id)));
+            }
+            assert_eq!(counts(&state), (1, 1), "restored: {is_restored}");
+            apply_one(&mut state, Action::Delete(Key::Task(a_task().id)));
+            assert_eq!(counts(&state), (0, 0), "restored: {is_restored}");
+        }
+    }
+
     /// Creates a running task.
     fn a_task() -> Task {
         Task {

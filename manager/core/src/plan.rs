@@ -407,6 +407,10 @@ fn check_nodes(scratch: &mut Scratch, dirty: &Dirty) -> BTreeSet<ServiceId> {
     if dirty.freed || (!nodes.is_empty() && state.has_dependents()) {
         services.extend(state.removed_services());
     }
+    // Global services may need a task on a changed node, or must remove one.
+    if !nodes.is_empty() {
+        services.extend(state.services().filter(|s| s.spec.mode.is_global()).map(|s| s.id));
+    }
     for node in nodes {
         let touched = scratch.touched();
         orchestrate::enforce_node(scratch, node, &mut services);

@@ -157,8 +157,9 @@ fn check_free(state: &State, name: &str, subnet: &IpNet) -> Result<(), Refusal> 
 /// nodes. Such a node may join the cluster nevertheless, because everything else works. There is one warning for each
 /// network.
 pub fn advice(state: &State) -> impl Iterator<Item = String> + '_ {
-    state.networks().filter_map(|network| {
-        let mut within = allocate::hosts_within(state, network);
+    let hosts = allocate::SortedHosts::of(state);
+    state.networks().filter_map(move |network| {
+        let mut within = network.subnets.iter().flat_map(|subnet| hosts.within(subnet));
         let (address, node) = within.next()?;
         let more = match within.count() {
             0 => String::new(),

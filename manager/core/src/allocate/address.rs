@@ -214,12 +214,22 @@ pub(crate) fn held_within(state: &State, subnet: &IpNet) -> Option<String> {
         .map(|(_, who)| who)
 }
 
-/// Addresses and names of the nodes whose address is inside a network, because they joined after it was created.
-pub(crate) fn hosts_within<'a>(
-    state: &'a State,
-    network: &'a Network,
-) -> impl Iterator<Item = (IpAddr, &'a str)> {
-    hosts(state).filter(|(address, _)| network.subnets.iter().any(|s| s.contains(address)))
+/// The addresses and names of all nodes, sorted by address.
+pub(crate) struct SortedHosts<'a>(Vec<(IpAddr, &'a str)>);
+
+impl<'a> SortedHosts<'a> {
+    pub(crate) fn of(state: &'a State) -> Self {
+        let mut all = Vec::from_iter(hosts(state));
+        all.sort_unstable();
+        Self(all)
+    }
+
+    /// The nodes whose address is inside a subnet.
+    pub(crate) fn within(&self, subnet: &IpNet) -> &[(IpAddr, &'a str)] {
+        let first = self.0.partition_point(|(host, _)| *host < subnet.network());
+        let end = self.0.partition_point(|(host, _)| *host <= subnet.broadcast());
+        &self.0[first..end]
+    }
 }
 
 /// The network that probably surrounds a host at its site. Containers should reach all machines there, but the cluster
@@ -258,14 +268,11 @@ pub(crate) fn free_subnet(
     others: &[IpNet],
 ) -> Option<IpNet> {
     let used = state.networks().flat_map(|n| &n.subnets).chain(others);
-    let used: Vec<IpNet> = used.copied().collect();
-    let held: Vec<IpAddr> = held(state).map(|(address, _)| address).collect();
-    let is_free = |c: &IpNet| {
-        let overlaps = |u: &IpNet| check::overlap(u, c);
-        !used.iter().any(overlaps) && !held.iter().any(|a| c.contains(a))
-    };
+    let used = IpNet::aggregate(&Vec::from_iter(used.copied()));
+    let held: BTreeSet<IpAddr> = held(state).map(|(address, _)| address).collect();
+    let is_free = |c: &IpNet| avoids(&used, c) && held.range(c.network()..=c.broadcast()).next().is_none();
     let sites: BTreeSet<IpNet> = hosts(state).filter_map(|(host, _)| site(host)).collect();
-    let is_far = |c: &IpNet| !sites.iter().any(|s| s.contains(c));
+    let is_far = |c: &IpNet| !site(c.network()).is_some_and(|s| s.contains(c) && sites.contains(&s));
     let own = IpNet::V6(unique_local(cluster.id));
     let (pools, prefix) = match family {
         Family::V4 => (cluster.address_pools.as_slice(), cluster.subnet_prefix),
@@ -435,6 +442,21 @@ mod tests {
         );
         let four = found_from(&state, &network, Family::V4, 1);
         assert_eq!(four, "10.0.0.3".parse().ok(), "from the IPv4 subnet");
+    }
+
+    #[test]
+    fn a_subnet_has_the_hosts_from_its_first_to_its_last_address() {
+        let hosts = ["[fd00::1]", "10.0.2.0", "10.0.1.255", "10.0.1.0", "10.0.0.255"];
+        let nodes = (1..).zip(hosts).map(|(id, host)| {
+            let mut node = crate::orchestrate::tests::node(id, "h");
+            node.description.address = format!("{host}:2377");
+            model::object::Object::Node(node.into())
+        });
+        let state = State::from_objects(1, nodes);
+        let hosts = SortedHosts::of(&state);
+        for (subnet, count) in [("10.0.1.0/24", 2), ("10.0.3.0/24", 0), ("::/0", 1)] {
+            assert_eq!(hosts.within(&subnet.parse().unwrap()).len(), count, "{subnet}");
+        }
     }
 
     #[test]

@@ -170,7 +170,9 @@ fn is_on_its_way(state: &State, dependency: &Dependency) -> bool {
             // A global service keeps the history of nodes on which it runs no more.
             let is_wanted = match slot {
                 SlotKey::Replica(_) => true,
-                SlotKey::Node(id) => node::eligible(state, service).contains(id),
+                SlotKey::Node(id) => state
+                    .node(*id)
+                    .is_some_and(|n| node::is_eligible(state, n, service)),
             };
             is_wanted && restart_after(service, tasks) != Restart::Never
         }),

@@ -93,6 +93,9 @@ fn is_uneven(state: &State, id: ServiceId) -> bool {
     }
     // With spread preferences, the branches may be uneven although the nodes are not.
     let spreads = !service.spec.task.placement.spread.is_empty();
+    if !spreads && there.values().all(|count| *count < 2) {
+        return false;
+    }
     let mut counts = (state.nodes())
         .filter(|n| filter::takes(n) && filter::may_run(state, n, service))
         .map(|n| there.get(&n.id).copied().unwrap_or(0));

@@ -12,22 +12,21 @@ use crate::schedule::filter;
 use crate::state::volumes;
 use crate::state::{Scratch, State};
 
-/// The nodes on which a global service should have a task: they are ready, take tasks, and satisfy the constraints. A job also waits
+/// Whether a global service should have a task on a node: it is ready, takes tasks, and satisfies the constraints. A job also waits
 /// for a disconnected node, because a short run would end without it.
-pub(crate) fn eligible(state: &State, service: &Service) -> Vec<NodeId> {
-    let takes = |node: &Node| {
-        node.spec.availability == Availability::Active
-            && match node.status.state {
-                NodeState::Ready => true,
-                NodeState::Disconnected => service.spec.mode.is_job(),
-                NodeState::Unknown | NodeState::Down => false,
-            }
+pub(super) fn is_eligible(state: &State, node: &Node, service: &Service) -> bool {
+    let is_there = match node.status.state {
+        NodeState::Ready => true,
+        NodeState::Disconnected => service.spec.mode.is_job(),
+        NodeState::Unknown | NodeState::Down => false,
     };
-    state
-        .nodes()
-        .filter(|n| takes(n) && filter::may_run(state, n, service))
-        .map(|n| n.id)
-        .collect()
+    is_there && node.spec.availability == Availability::Active && filter::may_run(state, node, service)
+}
+
+/// The nodes on which a global service should have a task.
+pub(crate) fn eligible(state: &State, service: &Service) -> Vec<NodeId> {
+    let nodes = state.nodes().filter(|n| is_eligible(state, n, service));
+    nodes.map(|n| n.id).collect()
 }
 
 /// Whether a global service keeps this task, although the node of its slot takes no new tasks.
@@ -65,11 +64,4 @@ pub(crate) fn enforce_node(scratch: &mut Scratch, id: NodeId, services: &mut BTr
         .iter()
         .filter(|t| volumes::has_failed_by_handover(scratch, t));
     services.extend(excused.map(|t| t.service));
-    // Global services may need a task on this node, or must remove one.
-    let global: Vec<ServiceId> = scratch
-        .services()
-        .filter(|s| s.spec.mode.is_global())
-        .map(|s| s.id)
-        .collect();
-    services.extend(global);
 }

@@ -203,7 +203,7 @@ fn of_heard(state: &State, observed: &Observed<'_>, node: &Node, name: &str, rig
                 format!("Node {name} serves no routes"),
                 doctor(),
             );
-            let routed = state.services().filter(|s| !s.spec.effective_routes().is_empty());
+            let routed = state.services().filter(|s| s.spec.has_routes());
             raw.problem
                 .affected
                 .extend(routed.map(|service| service_object(service)));

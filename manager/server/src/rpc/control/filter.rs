@@ -1,10 +1,10 @@
 //! Selects and sorts the objects that a list request returns.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use manager_core::access::{self, Sight};
 use manager_core::{Kind, State, admit};
-use model::ServiceId;
 use model::compose_names::{self, ProjectContainer};
 use model::object::{Key, Network, NodeRole, Object, Task};
 use model::spec::{ATTACHMENT_LABEL, Labels, ServiceSpec};
@@ -81,9 +81,10 @@ pub(super) fn list(
         (asks_for_attachments || !is_attachment(object)) && (asks_for_versions || !object.is_earlier())
     };
     let is_wanted = |object: &Object| is_shown(object) && matching(object);
-    let mut objects: Vec<Object> = match service_ids(state, filters) {
-        // Many commands ask for the tasks of each service, so the others are not read.
-        Some(ids) => (ids.into_iter().flat_map(|id| state.tasks_of_service(id)))
+    let mut objects: Vec<Object> = match indexed_tasks(state, filters) {
+        // Many commands ask for the tasks of each service or node, so the others are not read.
+        Some(tasks) => tasks
+            .into_iter()
             .map(|task| Object::Task(task.clone()))
             .filter(|object| sight.sees(object) && is_wanted(object))
             .collect(),
@@ -93,10 +94,26 @@ pub(super) fn list(
     Ok(objects)
 }
 
-/// The services to which filters confine a list of tasks, if each is named by its ID. A name may also be that of a removed service.
-fn service_ids(state: &State, filters: &[Filter]) -> Option<BTreeSet<ServiceId>> {
-    let by_id = |f: &Filter| Some(state.service(f.value.parse().ok()?)?.id);
-    let ids: Option<BTreeSet<_>> = filters.iter().filter(|f| f.key == "service").map(by_id).collect();
+/// The tasks of the services or nodes in the filters, if each is named by its ID. A name may also be that of a removed service.
+fn indexed_tasks<'a>(state: &'a State, filters: &[Filter]) -> Option<Vec<&'a Arc<Task>>> {
+    if let Some(ids) = ids_in(filters, "service", |id| Some(state.service(id.parse().ok()?)?.id)) {
+        return Some(
+            ids.into_iter()
+                .flat_map(|id| state.tasks_of_service(id))
+                .collect(),
+        );
+    }
+    let ids = ids_in(filters, "node", |id| Some(state.node(id.parse().ok()?)?.id))?;
+    Some(ids.into_iter().flat_map(|id| state.tasks_of_node(id)).collect())
+}
+
+/// The IDs in the filters with this key; `None` if there is no such filter, or `find` does not know one of the values.
+fn ids_in<Id: Ord>(filters: &[Filter], key: &str, find: impl Fn(&str) -> Option<Id>) -> Option<BTreeSet<Id>> {
+    let ids: Option<BTreeSet<Id>> = filters
+        .iter()
+        .filter(|f| f.key == key)
+        .map(|f| find(&f.value))
+        .collect();
     ids.filter(|ids| !ids.is_empty())
 }
 
@@ -282,9 +299,9 @@ fn has_label(labels: &Labels, wanted: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use model::object::{Config, Meta, Service};
+    use model::object::{Config, Meta, Node, Service};
     use model::spec::ConfigSpec;
-    use std::sync::Arc;
+    use model::{NodeId, ServiceId};
 
     fn state() -> State {
         let config = |id: u128, name: &str, label: &str| {
@@ -384,11 +401,47 @@ mod tests {
                 key: "service".into(),
                 value,
             });
-            assert_eq!(service_ids(&state, &filters).is_some(), is_indexed, "{row}");
+            assert_eq!(indexed_tasks(&state, &filters).is_some(), is_indexed, "{row}");
             let wanted: Vec<Object> = wanted.into_iter().map(task).collect();
             assert_eq!(list(&state, types::Kind::Task, &filters), Ok(wanted), "{row}");
             let hidden = super::list(Sight::new(&state, &no_rights), types::Kind::Task, &filters);
             assert_eq!(hidden, Ok(Vec::new()), "{row}");
+        }
+    }
+
+    #[test]
+    fn the_id_of_a_node_reads_only_its_tasks() {
+        let node = Object::Node(Arc::new(Node {
+            id: NodeId(1),
+            meta: Meta::default(),
+            spec: Default::default(),
+            description: Default::default(),
+            status: Default::default(),
+            identity: Default::default(),
+        }));
+        let task = |n: u128| {
+            Object::Task(Arc::new(Task {
+                id: model::TaskId(n),
+                node: Some(NodeId(n)),
+                ..Task::default()
+            }))
+        };
+        let state = State::from_objects(1, [node, task(1), task(2)]);
+        for (row, n, read) in [("a node", 1, Some(1)), ("a removed node", 2, None)] {
+            let filters = [Filter {
+                key: "node".into(),
+                value: NodeId(n).to_string(),
+            }];
+            assert_eq!(
+                indexed_tasks(&state, &filters).map(|all| all.len()),
+                read,
+                "{row}"
+            );
+            assert_eq!(
+                list(&state, types::Kind::Task, &filters),
+                Ok(vec![task(n)]),
+                "{row}"
+            );
         }
     }
 
