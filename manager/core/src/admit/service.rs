@@ -23,6 +23,7 @@ use crate::network::routes::authorities;
 use crate::nodes::node_health::heartbeat_for;
 use crate::orchestrate::{holds_slot, only_restarts, revision, route_ports};
 use crate::stacks::way_back::common_place;
+use crate::state::migrations::{interruptions, is_awaited};
 use crate::state::volumes::{host_name, node_argument};
 use crate::state::{Kind, Scratch, State};
 use crate::volumes::admission::{mounts, protection};
@@ -206,9 +207,10 @@ fn warn(state: &State, spec: &ServiceSpec, warnings: &mut Vec<String>) {
     if let OnDisconnect::StopAfter(after) = spec.task.on_disconnect {
         let configured = state.cluster().map_or(Duration::ZERO, |c| c.heartbeat);
         let least = heartbeat_for(configured, state.node_count()) * LEADER_CHANGE;
-        if after < least {
+        // Newer agents fit their heartbeats to their leases.
+        if after < least && state.nodes().any(|n| n.description.level < Level::LEADER_PULSE) {
             warnings.push(format!(
-                "service {}: on disconnect: stop-after {} is less than six heartbeats ({}): a change of the leader may stop its tasks",
+                "service {}: on disconnect: stop-after {} is less than six heartbeats ({}): a change of the leader may stop its tasks on nodes with an older version of rswarm",
                 spec.name,
                 format_duration(after),
                 format_duration(least)
@@ -310,10 +312,10 @@ pub fn update_service(
     protection::check(state, &scratch, &[id], &mut warnings)?;
     route::check(state, &scratch, &[id], &mut warnings)?;
     super::manual_guards::record(state, &mut scratch, id);
-    Ok(Admitted {
-        warnings,
-        ..Admitted::new(scratch, vec![Key::Service(id)])
-    })
+    let admitted = Admitted::new(scratch, vec![Key::Service(id)]);
+    let counts = |job: &Service| !reconnects && is_awaited(state, &job.spec.name);
+    warnings.extend(interruptions(state, &admitted.txn, counts));
+    Ok(Admitted { warnings, ..admitted })
 }
 
 /// Whether an update changes only the networks of the containers of a Compose service. As in Docker, these keep running,

@@ -20,7 +20,7 @@ use super::{
 use crate::network::routes::authorities;
 use crate::orchestrate::shortfall::{has_ended, has_failed_for_good};
 use crate::orchestrate::{is_paused_by_failure, lost_restart, names_other_restart, revision, stop_timeout};
-use crate::state::migrations::{interrupted_by, is_awaited, keeps_crashing};
+use crate::state::migrations::{interrupted_by, interruptions, is_awaited, keeps_crashing};
 use crate::state::{
     Kind, Scratch, State, is_used_by_handover, references_of_service, refers_to, user_of_object,
 };
@@ -346,17 +346,9 @@ impl<'a> StackUpdate<'a> {
         let txn = self.scratch.into_txn();
         self.warnings
             .extend(crate::state::returning_files::warnings(self.state, &txn));
-        let cut = txn
-            .actions
-            .iter()
-            .flat_map(|action| interrupted_by(self.state, action));
         // A deploy waits for a hook.
-        let cut = cut.filter(|job| deploys && !self.state.is_hook(job));
-        for job in BTreeSet::from_iter(cut.map(|job| &job.spec.name)) {
-            self.warnings.push(format!(
-                "service {job} has not finished its run, and this change interrupts it: check its data for half-done work"
-            ));
-        }
+        let counts = |job: &Service| deploys && !self.state.is_hook(job);
+        self.warnings.extend(interruptions(self.state, &txn, counts));
         for action in &txn.actions {
             if let Action::Delete(key) = action {
                 service::check_no_held_slot(self.state, *key)?;

@@ -280,18 +280,25 @@ pub fn rollback_with(
     change.finish()
 }
 
-/// A warning for each awaited job that a rollback runs in its earlier version.
+/// A warning for each awaited job that a rollback returns to its earlier version.
 fn repeated_migrations(before: &State, after: &State, stack: &str) -> Vec<String> {
     let own = hook_jobs::own_services(after, stack);
     let is_repeated = |job: &&Arc<Service>| {
         let mut needs = own.iter().flat_map(|s| &s.spec.task.depends_on);
         before
             .service(job.id)
-            .is_some_and(|old| !before.is_hook(old) && !old.spec.task.runs_like(&job.spec.task))
+            .is_none_or(|old| !before.is_hook(old) && !old.spec.task.runs_like(&job.spec.task))
+            && !after.is_hook(job)
             && !job.spec.labels.contains_key(model::spec::RUNS_LABEL)
             && needs.any(|on| on.service == job.spec.name && on.condition == DependencyCondition::Completed)
     };
     Vec::from_iter(own.iter().filter(is_repeated).map(|job| {
+        if job.is_stopped {
+            return format!(
+                "service {} stays stopped, and data does not go back: the services that wait for it start anyway",
+                job.spec.name
+            );
+        }
         format!(
             "service {} runs in its earlier version, but data does not go back: if it fails, the services that wait for it start anyway, as `rswarm stack ps {stack}` shows",
             job.spec.name

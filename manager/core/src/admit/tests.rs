@@ -596,12 +596,19 @@ fn a_stop_after_time_that_is_short_for_this_cluster_gives_a_warning() {
     let mut cluster = Cluster::new();
     let mut slow = (**cluster.state.cluster().expect("made")).clone();
     slow.heartbeat = Duration::from_secs(5);
-    cluster.state = State::from_objects(1, [Object::Cluster(slow.into())]);
-    for (seconds, order, parts) in [
-        (29, UpdateOrder::StopFirst, &["six heartbeats (30s)"][..]),
-        (30, UpdateOrder::StopFirst, &[]),
-        (30, UpdateOrder::StartFirst, &["start-first runs two"]),
+    let mut node = (**cluster.state.node(NodeId(1)).expect("made")).clone();
+    for (level, seconds, order, parts) in [
+        (7, 29, UpdateOrder::StopFirst, &["six heartbeats (30s)"][..]),
+        (8, 29, UpdateOrder::StopFirst, &[]),
+        (7, 30, UpdateOrder::StopFirst, &[]),
+        (7, 30, UpdateOrder::StartFirst, &["start-first runs two"]),
     ] {
+        node.description.level = model::Level::new(level);
+        let objects = [
+            Object::Cluster(slow.clone().into()),
+            Object::Node(node.clone().into()),
+        ];
+        cluster.state = State::from_objects(1, objects);
         let mut spec = service("web");
         spec.task.on_disconnect = OnDisconnect::StopAfter(Duration::from_secs(seconds));
         spec.update.order = order;

@@ -108,10 +108,10 @@ fn has_failed(state: &State, service: &Service) -> bool {
     })
 }
 
-/// Whether an old migration has failed in a rollback, which holds no dependent back.
+/// Whether the old migration of a rollback has failed or is stopped, which holds no dependent back.
 fn is_excused(state: &State, dependency: &Dependency, job: &Service) -> bool {
     dependency.condition == DependencyCondition::Completed
-        && has_failed(state, job)
+        && (job.is_stopped || has_failed(state, job))
         && is_repeated_by_rollback(state, job)
 }
 
@@ -310,7 +310,12 @@ fn check_not_changing(
             continue;
         };
         if let Some(update) = &service.update {
-            return Err(waits_for(dependency, update.state.as_str(), &update.message));
+            let why = if service.is_stopped {
+                "it is stopped"
+            } else {
+                update.message.as_str()
+            };
+            return Err(waits_for(dependency, update.state.as_str(), why));
         }
     }
     Ok(())

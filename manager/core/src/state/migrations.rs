@@ -1,5 +1,6 @@
 //! What deploys and rollbacks mean for the services that run once.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use model::Timestamp;
@@ -7,7 +8,7 @@ use model::object::{DeployResult, Key, Object, RevisionKind, Service, Stack, Tas
 use model::task_state::TaskState;
 
 use super::{State, stack_of_service};
-use crate::txn::Action;
+use crate::txn::{Action, Txn};
 
 /// Covers late reports, and failures that take no measurable time.
 const RETRY_MARGIN: Duration = Duration::from_secs(5);
@@ -98,6 +99,17 @@ pub(crate) fn interrupted_by<'a>(state: &'a State, action: &Action) -> Vec<&'a S
     }
     affected.retain(|job| has_unfinished_run(state, job));
     affected
+}
+
+/// A warning for each job that `counts`, and whose run a transaction interrupts.
+pub(crate) fn interruptions(state: &State, txn: &Txn, counts: impl Fn(&Service) -> bool) -> Vec<String> {
+    let cut = (txn.actions.iter()).flat_map(|action| interrupted_by(state, action));
+    let names = BTreeSet::from_iter(cut.filter(|job| counts(job)).map(|job| &job.spec.name));
+    Vec::from_iter(names.into_iter().map(|job| {
+        format!(
+            "service {job} has not finished its run, and this change interrupts it: check its data for half-done work"
+        )
+    }))
 }
 
 /// Whether all services of a revision have worked, so that its migrations have completed once.

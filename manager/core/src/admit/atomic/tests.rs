@@ -584,3 +584,41 @@ fn a_stop_does_not_heal_an_atomic_deploy_that_has_stayed() {
     sim.commit(deploys::plan(&sim.state, sim.now).txn);
     assert_eq!(sim.state.stack("shop").unwrap().result(2).unwrap().result, Failed);
 }
+
+#[test]
+fn an_update_of_a_service_names_an_interrupted_migration() {
+    let sim = after("a,a,job a,b,job,runs:a,brief");
+    for (name, force, warns) in [
+        ("shop_job", 1, true),
+        ("shop_job", 0, false),
+        ("shop_web", 1, false),
+    ] {
+        let service = sim.state.services().find(|s| s.spec.name == name).unwrap();
+        let mut spec = (*service.spec).clone();
+        spec.task.force_update += force;
+        let made = admit::update_service(&sim.state, name, None, spec, sim.now).unwrap();
+        let all = made.warnings.concat();
+        assert_eq!(all.contains("shop_job has not finished"), warns, "{name}: {all}");
+    }
+}
+
+#[test]
+fn a_stopped_migration_holds_nothing_back_after_a_rollback() {
+    let mut sim = after("a,a,job a,b,job");
+    let job = sim.state.services().find(|s| s.spec.name == "shop_job").unwrap();
+    let mut scratch = crate::state::Scratch::new(&sim.state);
+    scratch.edit_service(job.id, |s| s.is_stopped = true);
+    sim.commit(scratch.into_txn());
+    let first = Some(model::object::StackPoint::Revision(1));
+    let back = admit::rollback_stack(&sim.state, "shop", first, sim.now, &mut sim.ids).unwrap();
+    assert!(back.warnings.concat().contains("shop_job stays stopped"));
+    sim.commit(back.txn);
+    sim.run(150);
+    let db = sim.state.services().find(|s| s.spec.name == "shop_db").unwrap();
+    let task = sim
+        .state
+        .tasks_of_service(db.id)
+        .find(|t| t.is_running())
+        .unwrap();
+    assert_eq!(task.spec.container.image, "a");
+}
