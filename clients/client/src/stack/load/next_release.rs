@@ -38,6 +38,8 @@ pub(crate) struct NextRelease {
     /// The objects of earlier deploys that stay, for each rendering.
     pub(crate) staying: [Vec<StoredObject>; 2],
     pub(crate) content: StoredManifests,
+    /// The secrets that an install with the same values would not bring back.
+    kept_by_lookup: BTreeSet<String>,
     /// The version of each chart.
     versions: BTreeMap<String, String>,
     /// Whether the release counts as new even if nothing differs, as each `helm upgrade` does.
@@ -152,7 +154,8 @@ impl NextRelease {
 
     /// The secrets that keep a password which the values no longer give, as by `lookup`. From now on, only the cluster has it.
     pub(crate) fn inherited_secrets(&self, stack: &str) -> Vec<String> {
-        let mut names = Vec::new();
+        let mut names = self.kept_by_lookup.clone();
+        // A chart that requires its password renders no install without it. Then only the change of the values shows it.
         for (chart, was) in &self.known.content.values {
             let Some(is) = self.content.values.get(chart) else {
                 continue;
@@ -168,7 +171,7 @@ impl NextRelease {
             });
             names.extend(kept.into_keys());
         }
-        names
+        Vec::from_iter(names)
     }
 
     /// Returns the documents of the first rendering.
@@ -192,6 +195,14 @@ impl NextRelease {
             true => first.sources.clone(),
             false => render(second)?.sources,
         };
+        if !inputs.renders_once {
+            let kept = self.known.kept_by_lookup(
+                (inputs.machine, inputs.stack),
+                (chart, inputs.choices),
+                &first.sources,
+            );
+            self.kept_by_lookup.extend(kept.unwrap_or_default());
+        }
         if first.has_crds {
             let why = "its folder crds/ is left out, because there is no Kubernetes API: a program that needs custom resources will not work";
             self.warnings

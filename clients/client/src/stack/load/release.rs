@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Read, Write};
 
+use deploy::Source;
 use deploy::kubernetes::{StoredObject, objects_of};
 use model::Level;
 use model::spec::{Release, ReleaseContent};
@@ -19,6 +20,8 @@ use crate::stack::frontend::StackError;
 
 /// Most bytes of a content after its decompression. The reader takes no larger manifests.
 const CONTENT_BYTES: u64 = 64 << 20;
+/// A shorter password occurs in another secret by chance.
+const QUOTED_BYTES_MIN: usize = 6;
 
 /// The secret part of a release.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -189,6 +192,46 @@ impl KnownRelease {
     /// The number of the last revision; 0: there is none.
     pub(crate) fn revision(&self) -> u64 {
         self.release.revision.max(self.is_installed.into())
+    }
+
+    /// The secrets that a chart keeps in `rendered`, while an install with the same values would give them other content.
+    /// Absent: the chart renders no such install.
+    pub(crate) fn kept_by_lookup(
+        &self,
+        (machine, stack): (&Machine, &str),
+        (chart, choices): (&Chart, &ChartChoices),
+        rendered: &[Source],
+    ) -> Option<Vec<String>> {
+        let secrets =
+            |all: &[StoredObject]| BTreeMap::from_iter(all.iter().flat_map(|own| own.secrets(stack)));
+        // A text around a generated password must stay free to go back in a rollback.
+        let quotes_password = |data: &[u8]| {
+            let mut all = self
+                .passwords
+                .values()
+                .filter(|own| own.len() >= QUOTED_BYTES_MIN);
+            all.any(|own| data.windows(own.len()).any(|part| part == own.as_slice()))
+        };
+        let before = secrets(&self.content.objects);
+        let mut kept = secrets(&objects_of(rendered, &[], &chart.name).ok()?);
+        kept.retain(|name, data| {
+            before.get(name) == Some(&*data) && !self.passwords.contains_key(name) && !quotes_password(data)
+        });
+        if kept.is_empty() {
+            return Some(Vec::new());
+        }
+        let mut others = self.content.objects.clone();
+        others.retain(|own| own.chart != chart.name);
+        let install = HelmRelease {
+            stack,
+            revision: 0,
+            values: self.content.values.get(&chart.name),
+            objects: &others,
+        };
+        let sources = chart.render(machine, choices, install).ok()?.sources;
+        let fresh = secrets(&objects_of(&sources, &[], &chart.name).ok()?);
+        kept.retain(|name, data| fresh.get(name).is_some_and(|other| *other != *data));
+        Some(kept.into_keys().collect())
     }
 
     /// Renders a chart once. `objects` are those of the stack, and get the passwords that this rendering has made up.

@@ -107,7 +107,13 @@ fn passwords(next: &NextRelease) -> [Vec<u8>; 2] {
 #[test]
 fn with_helm_a_password_that_only_lookup_keeps_is_inherited() {
     let mut life = ChartLife::new();
-    for (set, wanted) in [("root=given", ""), ("", ""), ("size=large", "shop_db.root")] {
+    for (set, wanted) in [
+        ("root=given", ""),
+        ("", ""),
+        ("size=large", "shop_db.root"),
+        ("size=small", "shop_db.root"),
+        ("root=other", "shop_db.root"),
+    ] {
         let next = life.up(set, EarlierValues::Replaceable, &[]);
         assert_eq!(next.inherited_secrets("shop").concat(), wanted, "{set}");
     }
