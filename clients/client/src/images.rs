@@ -15,7 +15,7 @@ use serde_json::Value;
 use tonic::{Code, Status};
 
 use crate::calls::{CallError, Client};
-pub use renewal::{ImageRenewal, name_to_renew, renew};
+pub use renewal::{ImageRenewal, kept_by_force, name_to_renew, renew};
 
 /// The registry of image names without a registry.
 pub const HUB: &str = "docker.io";

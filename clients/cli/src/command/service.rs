@@ -306,10 +306,12 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
                     })
                     .await;
             }
+            let kept = client::images::kept_by_force(&old.spec, &new, resolve || renews_image);
             result?
                 .into_inner()
                 .warnings
-                .iter()
+                .into_iter()
+                .chain(kept.filter(|_| !args.spec.no_resolve_image))
                 .for_each(|w| render::progress(&format!("Warning: {w}")));
             args.budget.apply(client, &args.service).await?;
             render::line(&args.service);

@@ -2,6 +2,8 @@
 //!
 //! Docker pulls such a name for each new task. Here all tasks run one image, and `choose` tells which updates change it.
 
+use std::collections::BTreeSet;
+
 use model::Level;
 use model::spec::{ImageRef, ServiceSpec};
 use proto::host::RegistryAuth;
@@ -120,19 +122,21 @@ pub async fn renew<E: CallError>(
         return Ok(renewal);
     }
     (new.task.container.image, renewal) = decide(take, offers, &sent, running, copy, &found);
-    if !is_open(&sent) {
-        let texts = Vec::from_iter(renewal.warning.into_iter().chain(kept_companions(new, running)));
-        renewal.warning = (!texts.is_empty()).then(|| texts.join("; "));
-    }
     Ok(renewal)
 }
 
-/// Names the companions that a forced update does not renew. Those with the `running` image of the first container follow it.
-fn kept_companions(spec: &ServiceSpec, running: &str) -> Option<String> {
-    let all = spec.task.companions.iter();
-    let kept = all.filter(|own| own.container.image != running);
-    let names = Vec::from_iter(kept.map(|own| own.name.as_str())).join(", ");
-    (!names.is_empty()).then(|| format!("only a deploy of the files renews the images of {names}"))
+/// Names the tags whose images a forced update keeps without a lookup. It names all, because the pull policy of a companion or of an
+/// older service is not stored. `new` is the spec after [`renew`].
+pub fn kept_by_force(old: &ServiceSpec, new: &ServiceSpec, is_first_resolved: bool) -> Option<String> {
+    let mut kept = BTreeSet::from_iter(new.task.images());
+    kept.retain(|image| ImageRef::shown(image) != *image && old.task.images().any(|had| had == *image));
+    if is_first_resolved {
+        kept.remove(new.task.container.image.as_str());
+    }
+    let names = Vec::from_iter(kept.into_iter().map(ImageRef::shown)).join(", ");
+    (old.task.force_update != new.task.force_update && !names.is_empty()).then(|| {
+        format!("the forced update keeps the running image of {names}. For a newer one, deploy the files again, or name that of the first container with --image")
+    })
 }
 
 /// Whether the image was built or loaded in the cluster. Only the leader pins such a name.
@@ -293,14 +297,25 @@ mod tests {
     }
 
     #[test]
-    fn a_forced_update_names_the_companions_that_it_does_not_renew() {
-        let mut spec = ServiceSpec::default();
-        for (name, image, is_named) in [("migrate", "app", false), ("proxy", "nginx", true)] {
-            let mut own = model::spec::Companion::default();
-            (own.name, own.container.image) = (name.into(), image.into());
-            spec.task.companions.push(own);
-            let said = kept_companions(&spec, "app").unwrap_or_default();
-            assert_eq!(said.contains(name), is_named, "{name}");
+    fn a_forced_update_names_the_images_that_it_keeps() {
+        const RUNS: &str = "app:1@sha256:0a";
+        const PROXY: &str = "proxy:1@sha256:0c";
+        for row @ (first, companion, force_update, is_resolved, wanted) in [
+            (RUNS, PROXY, 0, false, ""),
+            (RUNS, PROXY, 1, false, "of app:1, proxy:1."),
+            (RUNS, PROXY, 1, true, "of proxy:1."),
+            (RUNS, RUNS, 1, true, ""),
+            (RUNS, "proxy@sha256:0c", 1, true, ""),
+            ("app:1@sha256:0b", RUNS, 1, true, "of app:1."),
+        ] {
+            let (mut old, mut own) = (ServiceSpec::default(), model::spec::Companion::default());
+            (old.task.container.image, own.container.image) = (RUNS.into(), companion.into());
+            old.task.companions.push(own);
+            let mut new = old.clone();
+            (new.task.container.image, new.task.force_update) = (first.into(), force_update);
+            let said = kept_by_force(&old, &new, is_resolved).unwrap_or_default();
+            assert_eq!(said.is_empty(), wanted.is_empty(), "{row:?}: {said}");
+            assert!(said.contains(wanted), "{row:?}: {said}");
         }
     }
 

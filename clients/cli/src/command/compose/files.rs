@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use client::stack::{self, FoundProject, Machine, ProjectOptions, PullOptions};
 use deploy::{Converted, ServiceImage};
+use model::spec::{ImageRef, STACK_LABEL, ServiceSpec};
 use proto::control::{ListFollowsRequest, ListPoliciesRequest, StackHistoryRequest};
 use proto::types::Kind;
 
@@ -102,6 +103,62 @@ async fn refuse_future_child(client: &Client, stack: &str) -> Result<(), Fail> {
             "stack {stack} is named like a child of {parent} and does not exist yet, so this build would move tags that production may use: let `rswarm up --expires DURATION --parent {parent} -p {stack}` build it. For a stack that lasts, use `rswarm up --build`"
         ))),
         Ok(None) | Err(_) => Ok(()),
+    }
+}
+
+/// The tags that the builds of a project set.
+fn built_names(project: &Converted) -> BTreeSet<&String> {
+    let containers = project
+        .stack
+        .services
+        .iter()
+        .flat_map(|spec| spec.task.containers());
+    let images = project
+        .images
+        .iter()
+        .flat_map(|first| once(first).chain(&first.companions));
+    let mut names = BTreeSet::new();
+    for (container, image) in containers.zip(images) {
+        if let Some(build) = &image.build {
+            names.extend(once(&container.image).chain(&build.inputs.tags));
+        }
+    }
+    names
+}
+
+/// Whether a service outside `stack` has an image with this tag.
+fn shares_tag(spec: &ServiceSpec, stack: &str, tag: &str) -> bool {
+    let key = ImageRef::parse(tag).key();
+    spec.labels.get(STACK_LABEL).is_none_or(|own| own != stack)
+        && spec
+            .task
+            .images()
+            .any(|image| ImageRef::parse(image).key() == key)
+}
+
+/// Says who else runs the tags that a build moves. It refuses nothing, because a pipeline may build under one name and deploy under another.
+async fn warn_of_shared_tags(client: &Client, project: &Converted) {
+    const ADVICE: &str = "For a preview, let `rswarm up --expires` build";
+    let (stack, tags) = (&project.stack.namespace, built_names(project));
+    if tags.is_empty() || client.info().await.is_ok_and(|info| !info.active) {
+        return;
+    }
+    let Ok(Ok(services)) = tokio::time::timeout(BIRTHS_LIMIT, Box::pin(client.services(&[]))).await else {
+        let tags = Vec::from_iter(tags.into_iter().map(String::as_str)).join(", ");
+        render::warn(&format!(
+            "this build moves {tags:.1000} for all stacks, and no manager has told which ones use that. {ADVICE}"
+        ));
+        return;
+    };
+    for tag in tags {
+        let specs = services.iter().map(|(service, ..)| &*service.spec);
+        let others = specs.filter(|spec| shares_tag(spec, stack, tag));
+        let names = Vec::from_iter(others.map(|spec| spec.name.as_str())).join(", ");
+        if !names.is_empty() {
+            render::warn(&format!(
+                "this build moves the tag {tag}, so the next deploy of {names:.1000} can take it. If that is wrong, build again from their files. {ADVICE}"
+            ));
+        }
     }
 }
 
@@ -245,6 +302,7 @@ pub(super) async fn build(
     let (project, birth) = convert(client, options, &args.services, args.with_dependencies).await?;
     if birth == 0 {
         refuse_future_child(client, &project.stack.namespace).await?;
+        warn_of_shared_tags(client, &project).await;
     }
     let values = Caller::this().env(&[], &args.build_arg)?;
     let edit = |build: &mut deploy::Build| {
@@ -303,21 +361,7 @@ pub(super) async fn push(
     args: ComposePushArgs,
 ) -> Result<u8, Fail> {
     let (project, _) = convert(client, options, &args.services, args.include_deps).await?;
-    let containers = project
-        .stack
-        .services
-        .iter()
-        .flat_map(|spec| spec.task.containers());
-    let images = project
-        .images
-        .iter()
-        .flat_map(|first| once(first).chain(&first.companions));
-    let mut names = BTreeSet::new();
-    for (container, image) in containers.zip(images) {
-        if let Some(build) = &image.build {
-            names.extend(once(&container.image).chain(&build.inputs.tags));
-        }
-    }
+    let names = built_names(&project);
     if names.is_empty() {
         render::warn("nothing is pushed, because no service has `build`");
     }
@@ -330,4 +374,25 @@ pub(super) async fn push(
         }
     }
     Ok(0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_tag_is_shared_with_services_outside_the_stack() {
+        for row @ (owner, tag, wanted) in [
+            (Some("shop"), "app", true),
+            (None, "app:latest", true),
+            (Some("shop"), "app:2", false),
+            (Some("pre-9"), "app", false),
+        ] {
+            let mut spec = ServiceSpec::default();
+            spec.task.container.image = "app:latest@sha256:0a".into();
+            spec.labels
+                .extend(owner.map(|name| (STACK_LABEL.to_owned(), name.to_owned())));
+            assert_eq!(shares_tag(&spec, "pre-9", tag), wanted, "{row:?}");
+        }
+    }
 }
