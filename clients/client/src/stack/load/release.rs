@@ -194,7 +194,7 @@ impl KnownRelease {
         self.release.revision.max(self.is_installed.into())
     }
 
-    /// The secrets that a chart keeps in `rendered`, while an install with the same values would give them other content.
+    /// The secrets that a chart keeps in `rendered`, while an install with the same values would make up their content.
     /// Absent: the chart renders no such install.
     pub(crate) fn kept_by_lookup(
         &self,
@@ -228,9 +228,17 @@ impl KnownRelease {
             values: self.content.values.get(&chart.name),
             objects: &others,
         };
-        let sources = chart.render(machine, choices, install).ok()?.sources;
-        let fresh = secrets(&objects_of(&sources, &[], &chart.name).ok()?);
-        kept.retain(|name, data| fresh.get(name).is_some_and(|other| *other != *data));
+        let fresh = || {
+            let sources = chart.render(machine, choices, install).ok()?.sources;
+            Some(secrets(&objects_of(&sources, &[], &chart.name).ok()?))
+        };
+        let first = fresh()?;
+        kept.retain(|name, data| first.get(name).is_some_and(|other| *other != *data));
+        if !kept.is_empty() {
+            // Settings that differ only by `IsUpgrade` or by reused defaults must go back in a rollback.
+            let second = fresh()?;
+            kept.retain(|name, _| first.get(name) != second.get(name));
+        }
         Some(kept.into_keys().collect())
     }
 

@@ -112,7 +112,6 @@ fn with_helm_a_password_that_only_lookup_keeps_is_inherited() {
         ("", ""),
         ("size=large", "shop_db.root"),
         ("size=small", "shop_db.root"),
-        ("root=other", "shop_db.root"),
     ] {
         let next = life.up(set, EarlierValues::Replaceable, &[]);
         assert_eq!(next.inherited_secrets("shop").concat(), wanted, "{set}");
