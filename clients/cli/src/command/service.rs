@@ -306,13 +306,17 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
                     })
                     .await;
             }
-            let kept = client::images::kept_by_force(&old.spec, &new, resolve || renews_image);
             result?
                 .into_inner()
                 .warnings
-                .into_iter()
-                .chain(kept.filter(|_| !args.spec.no_resolve_image))
+                .iter()
                 .for_each(|w| render::progress(&format!("Warning: {w}")));
+            if !args.spec.no_resolve_image
+                && (renews_image || !args.spec.wait.quiet)
+                && let Some(kept) = client::images::kept_by_force(&old.spec, &new, resolve || renews_image)
+            {
+                render::progress(&format!("Note: {kept}"));
+            }
             args.budget.apply(client, &args.service).await?;
             render::line(&args.service);
             warn_of_ports(client, &new, std::slice::from_ref(&old)).await;

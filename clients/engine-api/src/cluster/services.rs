@@ -293,8 +293,11 @@ pub(crate) async fn update(
         };
         let mut reply = daemon.reply(daemon.control().update(request).await).await?;
         reply.warnings.extend(renewal.warning);
-        let kept = client::images::kept_by_force(&stored.spec, &wanted, wanted.renews_image);
-        reply.warnings.extend(kept);
+        // Docker keeps a pinned image too, without a warning.
+        if wanted.renews_image {
+            let kept = client::images::kept_by_force(&stored.spec, &wanted, true);
+            reply.warnings.extend(kept);
+        }
         reply.warnings.extend(wanted.task.log.warning());
         reply
     };
