@@ -17,7 +17,6 @@ mod nodes;
 mod outside;
 mod services;
 mod tokens;
-mod untied_writers;
 mod volumes;
 
 // What the rules read and write.
@@ -105,8 +104,6 @@ impl ProblemTracker {
         ended_stacks::find(state, now, &mut findings);
         outside::find(state, observed, &mut findings);
         tokens::find(state, observed, &mut findings);
-        // Last, because any earlier problem of a service hides its failed deploy.
-        untied_writers::find(state, &mut findings);
         // The first reports to a new leader can show a problem, but not that one has ended.
         if now.since(*self.first_review.get_or_insert(now)) < INFORMED_AFTER {
             for open in state.problems().filter(|p| REPORTED_KINDS.contains(&p.kind)) {

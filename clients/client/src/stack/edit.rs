@@ -386,7 +386,6 @@ impl OpenedStack {
         if self.is_changed {
             out.warn("commands have changed the services since these files were deployed, and each such setting stays unless the plan lists it");
         }
-        host_paths::check_new_writers(&stack.services, &is.path_nodes, &earlier)?;
         let (converted, settled) = split_settled(stack, &is, &stored)?;
         if is.stack.reading == Reading::Compose {
             let external = edited.compose.external_volumes();

@@ -119,7 +119,6 @@ pub(crate) fn decide(
             volumes::check_external(view, out, &stack.services, &project.compose.external_volumes())?;
         }
     }
-    host_paths::check_new_writers(&converted.stack.services, &converted.path_nodes, &earlier)?;
     let settled = unnamed_workloads::take_changed(&mut converted, draft.unnamed.clone());
     Ok(DeployDecision {
         new_folders: new_folders::choose(view, out, &mut converted),

@@ -11,7 +11,7 @@ use model::spec::{Mount, MountKind, ServiceMode, ServiceSpec};
 use model::task_state::TaskState;
 
 use super::view::{ClusterView, Halt, ViewQuestion, need};
-use crate::stack::frontend::{Messages, StackError};
+use crate::stack::frontend::Messages;
 
 /// Finds the nodes that have the paths of a commit, whose conversion sees no host. The leader takes the place of the node where `up` runs.
 pub(super) fn find_for_commit(view: &ClusterView, converted: &mut Converted) -> Result<(), Halt> {
@@ -97,38 +97,8 @@ pub(crate) fn place(
         let Some(&here) = converted.path_nodes.get(&spec.name) else {
             continue;
         };
-        let only = (hosts.keys().next()).filter(|_| hosts.len() == 1 && is_new_writer(spec, &earlier));
-        let node = choose_and_tell(out, spec, here, &earlier, &hosts).or(only.copied());
+        let node = choose_and_tell(out, spec, here, &earlier, &hosts);
         spec.task.placement.constraints = Vec::from_iter(node.map(|id| format!("node.id=={id}")));
-    }
-    Ok(())
-}
-
-/// Whether a service begins to write files on its host. Sockets and devices keep no data.
-fn is_new_writer(spec: &ServiceSpec, earlier: &[Arc<ServiceSpec>]) -> bool {
-    let writes = |own: &ServiceSpec| {
-        let written = own.task.mounts().filter(|mount| !mount.read_only);
-        written
-            .filter_map(Mount::node_path)
-            .any(|path| Mount::may_become_folder(&path))
-    };
-    writes(spec) && !earlier.iter().any(|old| old.name == spec.name && writes(old))
-}
-
-/// Refuses a new writer for which [`place`] has found no node. An earlier one passes, because it may rely on a file server.
-pub(crate) fn check_new_writers(
-    services: &[ServiceSpec],
-    path_nodes: &BTreeMap<String, Option<NodeId>>,
-    earlier: &[Arc<ServiceSpec>],
-) -> Result<(), StackError> {
-    for spec in services.iter().filter(|spec| path_nodes.contains_key(&spec.name)) {
-        if spec.task.placement.constraints.is_empty() && is_new_writer(spec, earlier) {
-            return Err(StackError::Refused(format!(
-                "service {} could start without its files, because this deploy cannot tell which node has {:.200}: write node.hostname==HOST in deploy.placement.constraints, or node.platform.os==linux if all nodes share the files",
-                spec.name,
-                spec.task.host_paths().join(", ")
-            )));
-        }
     }
     Ok(())
 }
@@ -258,23 +228,6 @@ mod tests {
                 choose(&web, Some(NodeId(1)), &[with_node_id(&old, &nodes)]),
                 wanted
             );
-        }
-    }
-
-    #[test]
-    fn only_a_new_writer_without_a_node_is_refused() {
-        let path_nodes = BTreeMap::from(["new", "old"].map(|name| (name.to_owned(), None)));
-        let earlier = [spec(("old", "/srv", None))];
-        for (row, is_refused) in [
-            (("new", "/srv", None), true),
-            (("new", "/srv", Some(1)), false),
-            (("new", "/srv,readonly", None), false),
-            (("new", "/run/app.sock", None), false),
-            (("old", "/srv", None), false),
-            (("placed_by_its_file", "/srv", None), false),
-        ] {
-            let checked = check_new_writers(&[Arc::unwrap_or_clone(spec(row))], &path_nodes, &earlier);
-            assert_eq!(checked.is_err(), is_refused, "{row:?}");
         }
     }
 

@@ -558,43 +558,6 @@ fn an_overlap_names_the_network_and_its_subnet_only_to_their_stack() {
 }
 
 #[test]
-fn a_compose_service_that_writes_to_its_host_needs_a_placement() {
-    type Row = (bool, fn(&mut ServiceSpec));
-    let rows: [Row; 4] = [
-        (true, |_| ()),
-        (false, |s| s.task.available_at_start = false),
-        (false, |s| s.task.container.mounts[0].read_only = true),
-        (false, |s| {
-            s.task.placement.constraints.push("node.hostname!=h3".into())
-        }),
-    ];
-    for (row, (wanted, edit)) in rows.into_iter().enumerate() {
-        let mut watch = Watch::new(Level::OURS);
-        running(&mut watch, |_| ());
-        let mut service = Service::clone(watch.state.service(ServiceId(1)).unwrap());
-        let spec = Arc::make_mut(&mut service.spec);
-        spec.task.available_at_start = true;
-        spec.task.container.mounts.push(Mount {
-            kind: MountKind::Bind {
-                source: "/srv".into(),
-                propagation: String::new(),
-                non_recursive: false,
-                create_source: false,
-            },
-            target: "/data".into(),
-            read_only: false,
-        });
-        edit(spec);
-        watch.put(Object::Service(service.into()));
-        assert_eq!(
-            watch.after(130).contains(&K::ProtectionIneffective),
-            wanted,
-            "row {row}"
-        );
-    }
-}
-
-#[test]
 fn a_route_to_the_whole_pool_is_no_problem() {
     let mut watch = Watch::new(Level::OURS);
     routed_network(&mut watch, |n| {
