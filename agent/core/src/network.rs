@@ -314,7 +314,7 @@ fn add_stack_names(net: &mut WantedNetwork, set: &AssignmentSet, own: StackNames
             .collect();
         for scope in scopes.into_iter().rev() {
             networks.insert(0, scope);
-            for (name, addresses) in contested.get(&scope).into_iter().flatten().copied() {
+            for &(name, addresses) in contested.get(&scope).into_iter().flatten() {
                 net.names_for_task.insert((*id, name.clone()), addresses.clone());
             }
         }
