@@ -217,9 +217,8 @@ impl Views {
             }
             if self.routing_of < state.services_changed() {
                 known.audiences = Audiences::of(state, &known.routing);
-                self.removed = state.removed_services();
             }
-            (self.removed).retain(|id| state.tasks_of_service(*id).next().is_some());
+            self.removed = state.removed_services();
             self.routing_of = state.index();
         }
         if self.leaving_of.1 < state.index() {
