@@ -195,6 +195,8 @@ fn a_wish_for_renewed_images_leaves_a_completed_job_as_it_is() {
     for renews_image in [false, true] {
         let mut stack = with_job(RUNS_ON_CHANGE, "one");
         stack.services[2].renews_image = renews_image;
+        // A dependency with `restart` is marked in the stored spec, which then differs from the file.
+        stack.services[2].task.depends_on.clear();
         sim.deploys(stack, false);
     }
     assert_eq!(sim.tasks("shop_seed").iter().map(|t| t.iteration).max(), Some(1));
