@@ -192,13 +192,11 @@ fn a_completed_job_runs_again_only_as_its_label_says() {
 fn a_wish_for_renewed_images_leaves_a_completed_job_as_it_is() {
     let mut sim = Sim::new(2);
     sim.write_at(model::Level::OURS);
-    for renews_image in [false, true] {
-        let mut stack = with_job(RUNS_ON_CHANGE, "one");
-        stack.services[2].renews_image = renews_image;
-        // A dependency with `restart` is marked in the stored spec, which then differs from the file.
-        stack.services[2].task.depends_on.clear();
-        sim.deploys(stack, false);
-    }
+    let mut stack = with_job(RUNS_ON_CHANGE, "one");
+    sim.deploys(stack.clone(), false);
+    stack.services[2] = sim.spec_of("shop_seed");
+    stack.services[2].renews_image = true;
+    sim.deploys(stack, false);
     assert_eq!(sim.tasks("shop_seed").iter().map(|t| t.iteration).max(), Some(1));
     assert!(!sim.spec_of("shop_seed").renews_image);
 }
