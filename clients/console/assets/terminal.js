@@ -74,10 +74,10 @@ function end(reason) {
   again.hidden = false;
 }
 
-function connect() {
+function connect(isRetry = false) {
   const [rows, columns] = size();
   const session = sessionStorage.getItem(stored) ?? "";
-  const query = new URLSearchParams({ rows: `${rows}`, columns: `${columns}`, session, container, command: command.value });
+  const query = new URLSearchParams({ rows: `${rows}`, columns: `${columns}`, session, is_retry: `${isRetry}`, container, command: command.value });
   const opened = new WebSocket(`${location.origin.replace("http", "ws")}${box.dataset.socket}?${query}`);
   socket = opened;
   again.hidden = true;
@@ -97,7 +97,7 @@ function connect() {
     if (socket !== opened) return;
     if (!sessionStorage.getItem(stored)) return end("The console did not open a terminal. Reload the page.");
     state.textContent = "The connection is lost. Connecting again…";
-    setTimeout(connect, RETRY_MS);
+    setTimeout(() => connect(true), RETRY_MS);
   };
 }
 

@@ -27,7 +27,7 @@ use crate::view::layout::{self, Section};
 use crate::view::{self, parts};
 use crate::visit::{Daemon, Visit};
 use emulator::Emulator;
-use session::{GRACE, TerminalSession, ToPage};
+use session::{GRACE, TerminalSession};
 
 /// Maximum number of terminals of one console. Each has a screen and a history in memory.
 const SESSIONS_MAX: usize = 32;
@@ -89,6 +89,8 @@ struct TerminalQuery {
     columns: u16,
     /// The session that the tab had; empty: none.
     session: String,
+    /// Whether the page has lost its connection. Nobody has asked for a new process then, and the command must not run twice.
+    is_retry: bool,
     /// Empty: a shell.
     command: String,
     /// Empty: the first container.
@@ -188,9 +190,12 @@ async fn connect(
     };
     let upgrade = upgrade.max_message_size(MESSAGE_MAX).max_frame_size(MESSAGE_MAX);
     // A script cannot read why a handshake failed, so all refusals go through the WebSocket.
-    upgrade.on_upgrade(move |mut socket| async move {
+    upgrade.on_upgrade(move |socket| async move {
         if let Some(way) = terminals.find(&query.session, &owner) {
             return drop(way.send(socket).await);
+        }
+        if query.is_retry {
+            return session::end(socket, "The terminal has ended while the connection was lost.").await;
         }
         let emulator = Emulator::new(query.rows, query.columns);
         let started = async {
@@ -204,7 +209,7 @@ async fn connect(
                     .run(socket, output, arrivals)
                     .await;
             }
-            Err(why) => drop(session::send(&mut socket, &ToPage::End(&why)).await),
+            Err(why) => session::end(socket, &why).await,
         }
     })
 }

@@ -192,6 +192,18 @@ fn a_terminal_runs_programs(tour: &Tour) -> Outcome {
     browser.wait(&format!("{rows} > {before}"))?;
     tour.enter("echo size $(busybox stty size)")?;
     shows(&format!("size {} ", browser.value(rows)?))?;
+    // The page keeps sending, so the console has unread input when the process ends.
+    browser.value(
+        "(send => { WebSocket.prototype.send = function (text) { window.socket = this; send.call(this, text) }; \
+         setInterval(() => window.socket?.readyState == 1 && socket.send('\"drawn\"')) })(WebSocket.prototype.send)",
+    )?;
+    tour.enter("echo $X$X")?;
+    shows("44")?;
+    browser.value("(socket.onmessage = null)")?;
+    tour.enter("exit")?;
+    browser.shows("#terminal-state", "has ended while the connection was lost")?;
+    browser.click("#terminal-again button")?;
+    browser.shows("#terminal-state", "Connected")?;
     tour.enter("busybox rm /bin/sh; exit 3")?;
     browser.shows("#terminal-state", "exit code 3")?;
     browser.click("#terminal-again button")?;

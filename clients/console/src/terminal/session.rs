@@ -41,7 +41,7 @@ enum FromPage {
 /// A message for the browser.
 #[derive(Serialize)]
 #[serde(rename_all = "lowercase")]
-pub(super) enum ToPage<'a> {
+enum ToPage<'a> {
     /// The ID with which the page can come back. A complete frame follows.
     Session(&'a str),
     Frame(ScreenFrame),
@@ -50,12 +50,24 @@ pub(super) enum ToPage<'a> {
 }
 
 /// Sends a message, and returns whether the browser took it.
-pub(super) async fn send(socket: &mut WebSocket, message: &ToPage<'_>) -> bool {
+async fn send(socket: &mut WebSocket, message: &ToPage<'_>) -> bool {
     let text = serde_json::to_string(message).unwrap_or_default();
     matches!(
         timeout(SEND_TIMEOUT, socket.send(Message::text(text))).await,
         Ok(Ok(()))
     )
+}
+
+/// Sends the last message, and reads on until the browser has closed the connection.
+/// A socket that closes with unread input resets its connection, and the browser then loses what it has not read.
+pub(super) async fn end(mut socket: WebSocket, reason: &str) {
+    if send(&mut socket, &ToPage::End(reason)).await {
+        let closed = async {
+            let _ = socket.send(Message::Close(None)).await;
+            while let Some(Ok(_)) = socket.recv().await {}
+        };
+        let _ = timeout(SEND_TIMEOUT, closed).await;
+    }
 }
 
 /// A connected browser.
@@ -135,7 +147,10 @@ impl TerminalSession {
         if let Some(frame) = self.emulator.frame(false) {
             self.tell(&ToPage::Frame(frame)).await;
         }
-        self.tell(&ToPage::End(&reason)).await;
+        drop(self.input);
+        if let Some(page) = self.page {
+            end(page.socket, &reason).await;
+        }
     }
 
     fn wants_frame(&self) -> bool {
@@ -143,8 +158,9 @@ impl TerminalSession {
     }
 
     async fn connect(&mut self, socket: WebSocket) {
-        self.tell(&ToPage::End("This terminal is now open in another tab."))
-            .await;
+        if let Some(page) = self.page.take() {
+            tokio::spawn(end(page.socket, "This terminal is now open in another tab."));
+        }
         self.page = Some(ConnectedPage {
             socket,
             undrawn: 0,
