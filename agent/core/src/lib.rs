@@ -53,6 +53,7 @@ mod task_names;
 pub mod usage;
 
 // The volumes of the host: the folders that tasks use, and their copies.
+pub mod subpaths;
 pub mod volume_home;
 pub mod volume_upkeep;
 

@@ -2,9 +2,9 @@
 //!
 //! Only the start may mount a volume, because its device may allow just one user. So these checks only read.
 
-use std::path::Path;
 use std::time::{Duration, Instant};
 
+use agent_core::subpaths::must_exist;
 use causes::chain;
 use model::object::{Activity, Task};
 use model::spec::{MountKind, TaskSpec};
@@ -85,57 +85,4 @@ fn missing_subpath(context: &TaskContext, view: &Task, whole: &TaskSpec) -> Resu
         }
     }
     Ok(None)
-}
-
-/// Whether a mount has a subpath that its task cannot create. An image or a companion may fill the mount of a folder above it.
-fn must_exist(task: &TaskSpec, mount: &MountKind) -> bool {
-    let MountKind::Volume { name, subpath, .. } = mount else {
-        return false;
-    };
-    let has_folder_above = task.mounts().any(|other| {
-        matches!(&other.kind, MountKind::Volume { name: own, subpath: above, .. }
-            if own == name && above != subpath && Path::new(subpath).starts_with(above))
-    });
-    !(subpath.is_empty() || has_folder_above || task.containers().any(|own| own.options.create_subpaths))
-}
-
-#[cfg(test)]
-mod tests {
-    use model::spec::{Labels, Mount};
-
-    use super::*;
-
-    #[test]
-    fn a_subpath_must_exist_unless_its_task_can_create_it() {
-        for row @ (own, other, creates, wanted) in [
-            ("a/b", ("data", "c"), false, true),
-            ("a/b", ("logs", ""), false, true),
-            ("a/b", ("data", ""), false, false),
-            ("a/b", ("data", "a"), false, false),
-            ("a/b", ("data", "c"), true, false),
-            ("", ("data", "c"), false, false),
-        ] {
-            let mut task = TaskSpec::default();
-            task.container.options.create_subpaths = creates;
-            for (name, subpath) in [("data", own), other] {
-                task.container.mounts.push(Mount {
-                    kind: MountKind::Volume {
-                        name: name.into(),
-                        no_copy: false,
-                        subpath: subpath.into(),
-                        driver: String::new(),
-                        options: Labels::new(),
-                        labels: Labels::new(),
-                    },
-                    target: format!("/{name}/{subpath}"),
-                    read_only: false,
-                });
-            }
-            assert_eq!(
-                must_exist(&task, &task.container.mounts[0].kind),
-                wanted,
-                "{row:?}"
-            );
-        }
-    }
 }
