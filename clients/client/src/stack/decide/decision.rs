@@ -61,15 +61,13 @@ pub(crate) fn decide(
         stored.clone()
     };
     earlier.extend_from_slice(&view.removed);
-    if !project.is_commit() {
-        new_folders::propose_nodes(
-            view,
-            &draft.source.origin,
-            &mut converted,
-            &mut earlier,
-            options.start_empty,
-        )?;
-    }
+    new_folders::propose_nodes(
+        view,
+        &draft.source.origin,
+        &mut converted,
+        &mut earlier,
+        options.start_empty,
+    )?;
     host_paths::place(view, out, &mut converted, &earlier)?;
     let job = project.options().selection.job.as_ref().and_then(|key| {
         let keys = project.compose.service_names();

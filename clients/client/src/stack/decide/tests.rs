@@ -12,7 +12,7 @@ use model::{Level, NodeId, ServiceId};
 use super::convert::{ProjectDraft, check};
 use super::decision::{DeployDecision, decide};
 use super::options::DeployOptions;
-use super::view::{ClusterView, EarlierFolder, Halt, MountedFolder, ViewQuestion};
+use super::view::{ClusterView, EarlierFolder, FolderSurvey, Halt, MountedFolder, ViewQuestion};
 use crate::stack::{Disk, FoundProject, Machine, Messages, NoMessages, ProjectOptions, Start};
 
 #[derive(Default)]
@@ -28,7 +28,7 @@ impl Messages for Heard {
     }
 }
 
-/// Answers as an empty cluster with a silent host does. Returns the name of a question for the nodes.
+/// Answers as an empty cluster with a silent host does, but node 2 has each absolute path. Returns the name of a question for the nodes.
 fn answer(view: &mut ClusterView, question: ViewQuestion) -> Option<&'static str> {
     match question {
         ViewQuestion::Nodes => view.nodes = Some(Vec::new()),
@@ -57,6 +57,14 @@ fn answer(view: &mut ClusterView, question: ViewQuestion) -> Option<&'static str
             view.node_volumes = Some(Vec::new());
             return Some("volumes");
         }
+        ViewQuestion::NewFolders { paths, .. } => {
+            view.new_folders = Some(FolderSurvey {
+                present: paths.into_iter().map(|path| (path, NodeId(2))).collect(),
+                is_answered: true,
+                ..FolderSurvey::default()
+            });
+            return Some("folders");
+        }
         other => panic!("unexpected question: {other:?}"),
     }
     None
@@ -64,11 +72,22 @@ fn answer(view: &mut ClusterView, question: ViewQuestion) -> Option<&'static str
 
 /// Decides an `up` of one service with these `keys`, after the deploy of `last`. Also returns the questions for the nodes.
 fn up(folder: &Path, keys: &str, last: Option<&DeployDecision>) -> (DeployDecision, String) {
+    let origin = StackOrigin::Outside { host: "h1".into() };
+    up_from(origin, ProjectNode::Local(NodeId(1)), folder, keys, last)
+}
+
+fn up_from(
+    origin: StackOrigin,
+    node: ProjectNode,
+    folder: &Path,
+    keys: &str,
+    last: Option<&DeployDecision>,
+) -> (DeployDecision, String) {
     let text = format!("services:\n  web:\n    image: web\n    {keys}\nvolumes:\n  a:\n  b:\n");
     std::fs::write(folder.join("compose.yaml"), text).unwrap();
     let machine = Machine {
         renderer: None,
-        origin: StackOrigin::Outside { host: "h1".into() },
+        origin,
         folder: folder.display().to_string(),
         home: "/root".into(),
         vars: [].into(),
@@ -92,7 +111,7 @@ fn up(folder: &Path, keys: &str, last: Option<&DeployDecision>) -> (DeployDecisi
         view.deployed.push(Arc::new(service));
     }
     let found = FoundProject::find(&machine, &chosen, &NoMessages).unwrap();
-    let (mut project, node) = (found.load().unwrap(), ProjectNode::Local(NodeId(1)));
+    let mut project = found.load().unwrap();
     let converted = check(&mut project, (node, &mounts), &options.images, &NoMessages).unwrap();
     let draft = ProjectDraft::new(&project, (converted, node), &view, &options).unwrap();
     let (mut asked, mut told) = (Vec::<&str>::new(), Vec::<String>::new());
@@ -141,6 +160,26 @@ fn a_replaced_project_names_each_lost_folder_without_a_run_for_each() {
         second.converted.stack.facts.unwrap().elsewhere.len(),
         mounts.len()
     );
+}
+
+#[test]
+fn a_commit_ties_its_replicas_to_the_only_node_with_their_path() {
+    let folder = tempfile::tempdir().unwrap();
+    let origin = StackOrigin::Commit {
+        repository: "https://git.test/shop".into(),
+        reference: "main".into(),
+        path: String::new(),
+        commit: "a".repeat(40),
+    };
+    let keys = "volumes: ['/srv/shop:/d']\n    deploy: {replicas: 2}";
+    let (first, _) = up_from(origin.clone(), ProjectNode::Repository, folder.path(), keys, None);
+    let (second, asked) = up_from(origin, ProjectNode::Repository, folder.path(), keys, Some(&first));
+    assert_eq!(asked, "");
+    for decision in [first, second] {
+        let placement = &decision.converted.stack.services[0].task.placement;
+        assert_eq!(placement.constraints, [format!("node.id=={}", NodeId(2))]);
+        assert!(decision.new_folders.is_empty());
+    }
 }
 
 #[test]
