@@ -108,10 +108,20 @@ fn has_failed(state: &State, service: &Service) -> bool {
     })
 }
 
-/// Whether the old migration of a rollback has failed or is stopped, which holds no dependent back.
+/// Whether a service may never meet a condition unless a user steps in.
+fn is_stalled(state: &State, service: &Service, condition: DependencyCondition) -> bool {
+    service.is_stopped
+        || match condition {
+            // A migration that has failed may be repeated for ever.
+            DependencyCondition::Completed => has_failed(state, service),
+            DependencyCondition::Started | DependencyCondition::Healthy => is_unhealthy(state, service),
+        }
+}
+
+/// Whether the old migration of a rollback is stalled. Like a restart, a rollback does not wait for such a migration.
 fn is_excused(state: &State, dependency: &Dependency, job: &Service) -> bool {
     dependency.condition == DependencyCondition::Completed
-        && (job.is_stopped || has_failed(state, job))
+        && is_stalled(state, job, dependency.condition)
         && is_repeated_by_rollback(state, job)
 }
 
@@ -145,13 +155,8 @@ fn is_on_its_way(state: &State, dependency: &Dependency) -> bool {
         return false;
     };
     let must_complete = dependency.condition == DependencyCondition::Completed;
-    // A migration that has failed may be repeated for ever.
-    let is_failing = if must_complete {
-        has_failed(state, service)
-    } else {
-        is_unhealthy(state, service)
-    };
-    if is_failing || service.is_stopped || dependency.condition.never(&service.spec).is_some() {
+    if is_stalled(state, service, dependency.condition) || dependency.condition.never(&service.spec).is_some()
+    {
         return false;
     }
     let slots = by_slot(state, service.id);
