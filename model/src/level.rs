@@ -155,6 +155,8 @@ impl Level {
     pub const FOLLOWED_DIALECT: Self = Self(8);
     /// Lowest level at which the log shows the times without a leader. An older leader would write no pulse.
     pub const LEADER_PULSE: Self = Self(8);
+    /// A node that knows this level fits its heartbeats to the leases of its tasks with `stop_after`.
+    pub const FITTED_HEARTBEATS: Self = Self(8);
     /// Lowest level with the problem `members_share_node`. An older manager would lose its kind.
     pub const CROWDED_MEMBERS: Self = Self(8);
     /// Lowest level with the problem `login_not_renewed`. An older manager would lose its kind.

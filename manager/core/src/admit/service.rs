@@ -207,8 +207,11 @@ fn warn(state: &State, spec: &ServiceSpec, warnings: &mut Vec<String>) {
     if let OnDisconnect::StopAfter(after) = spec.task.on_disconnect {
         let configured = state.cluster().map_or(Duration::ZERO, |c| c.heartbeat);
         let least = heartbeat_for(configured, state.node_count()) * LEADER_CHANGE;
-        // Newer agents fit their heartbeats to their leases.
-        if after < least && state.nodes().any(|n| n.description.level < Level::LEADER_PULSE) {
+        if after < least
+            && state
+                .nodes()
+                .any(|n| n.description.level < Level::FITTED_HEARTBEATS)
+        {
             warnings.push(format!(
                 "service {}: on disconnect: stop-after {} is less than six heartbeats ({}): a change of the leader may stop its tasks on nodes with an older version of rswarm",
                 spec.name,
