@@ -331,3 +331,83 @@ impl Assignments {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use futures::future::BoxFuture;
+    use futures::{FutureExt, StreamExt};
+    use tokio::runtime::Runtime;
+
+    use super::*;
+    use crate::raft::{KeyRing, KeyRingState, no_connections};
+
+    /// Ends a failed test, which would otherwise hang.
+    const HANG_LIMIT: Duration = Duration::from_secs(60);
+
+    fn wait_until(what: &str, holds: impl Fn() -> bool) {
+        let began = Instant::now();
+        while !holds() {
+            assert!(began.elapsed() < HANG_LIMIT, "expected that {what}");
+            std::thread::yield_now();
+        }
+    }
+
+    /// Polls each sender on this thread, so that the test decides the order.
+    fn poll_each(runtime: &Runtime, senders: &mut [BoxFuture<'static, ()>], rounds: usize) {
+        let _entered = runtime.enter();
+        for _ in 0..rounds {
+            for sender in senders.iter_mut() {
+                assert!(sender.as_mut().now_or_never().is_none());
+            }
+        }
+    }
+
+    #[test]
+    fn streams_that_wait_for_their_first_assignments_block_no_thread() {
+        let dir = tempfile::tempdir().unwrap();
+        let runtime = Runtime::new().unwrap();
+        let KeyRingState::Ready(keys) = KeyRing::open(dir.path()).unwrap() else {
+            panic!("a new key ring is not locked");
+        };
+        let log = runtime.block_on(async {
+            let log = Log::bootstrap(dir.path(), 5, no_connections(), keys, NodeId(1), "");
+            Arc::new(log.await.unwrap())
+        });
+        let sessions = Arc::new(Sessions::new(log.clone()));
+        let all = Arc::new(Assignments::new(log.clone(), sessions.clone()));
+        let (mut senders, mut streams) = (Vec::new(), Vec::new());
+        for node in (1..).map(NodeId).take(SENDING_MAX * 2) {
+            let mut messages = sessions.open(&log.read(), node, 0, HANG_LIMIT, None, None);
+            let session = runtime.block_on(messages.next()).unwrap().unwrap().session;
+            let (send, stream) = node_stream::queue::<AssignmentsMessage>(FRAMES_QUEUED);
+            let sender = all
+                .clone()
+                .send_changes(node, session, None, Arc::default(), send);
+            senders.push(sender.boxed());
+            streams.push(stream);
+        }
+        poll_each(&runtime, &mut senders, 1);
+
+        let (first, others) = senders.split_at_mut(1);
+        std::thread::scope(|scope| {
+            // The first sender needs this lock while it holds `views`, so it stops in the middle of its message.
+            let _drains = all.drains.lock();
+            scope.spawn(|| poll_each(&runtime, first, 1));
+            wait_until("the first sender makes its message", || all.views.is_locked());
+            // Several rounds take a sender past a mere yield.
+            let thread = scope.spawn(|| poll_each(&runtime, others, 4));
+            wait_until("the other senders leave their thread free", || {
+                thread.is_finished()
+            });
+        });
+
+        runtime.block_on(async {
+            let _running: JoinSet<()> = senders.into_iter().collect();
+            for stream in &mut streams {
+                let message = tokio::time::timeout(HANG_LIMIT, stream.next()).await.unwrap();
+                assert!(message.unwrap().unwrap().full);
+            }
+            log.close().await;
+        });
+    }
+}

@@ -74,6 +74,8 @@ pub(crate) use storage::key_ring::{KeyError, KeyRing, KeyRingState, LockedRing};
 pub(crate) use storage::state_machine::LogEvent;
 pub(crate) use subscription::Subscription;
 pub use transport::connections::Route;
+#[cfg(test)]
+pub(crate) use transport::connections::no_connections;
 pub(crate) use transport::connections::{EPOCH, MESSAGE_MAX, NodeConnections};
 
 /// Maximum size of a transaction in bytes. A stack with all its secrets and configs fits, and a frame of the Raft log
@@ -614,7 +616,6 @@ mod seal_tests;
 
 #[cfg(test)]
 mod tests {
-    use super::transport::connections::no_connections;
     use super::*;
     use manager_core::Action;
     use model::ConfigId;
