@@ -1953,6 +1953,29 @@ class Services(Case):
         self.addCleanup(self.end, service)
         self.assertEqual(service.attrs["Spec"]["TaskTemplate"]["ContainerSpec"]["Image"], f"{name}:1")
 
+    def test_a_forced_update_keeps_a_digest_and_warns_if_its_tag_has_moved(self):
+        registry = Registry(None)
+        self.addCleanup(registry.end)
+        tag = f"{registry.address}/app:1"
+        pinned = f"{tag}@{self.image(tag=tag).id}"
+        service = self.docker.services.create(pinned, PATIENT, name=self.name(), mode=types.ServiceMode("replicated", replicas=0))
+        self.addCleanup(self.end, service)
+
+        def force():
+            service.reload()
+            try:
+                return service.force_update()
+            except APIError as error:
+                # The end of a rollout gives the service a new version.
+                self.assertIn("out of sequence", str(error))
+                return None
+
+        self.assertNotIn("has moved", str(until("the first update", force)))
+        self.image(tag=tag)
+        self.assertIn("although the tag has moved", str(until("the second update", force)))
+        service.reload()
+        self.assertEqual(service.attrs["Spec"]["TaskTemplate"]["ContainerSpec"]["Image"], pinned)
+
     def test_a_service_is_scaled_and_updated(self):
         service = self.service(mode=types.ServiceMode("replicated", replicas=1))
         first = self.running(service, 1)[0]

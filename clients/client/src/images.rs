@@ -1,6 +1,7 @@
 //! Registries, logins and platforms of images.
 
 pub(crate) mod held;
+mod kept;
 mod renewal;
 
 use std::time::Duration;
@@ -15,7 +16,8 @@ use serde_json::Value;
 use tonic::{Code, Status};
 
 use crate::calls::{CallError, Client};
-pub use renewal::{ImageRenewal, kept_by_force, name_to_renew, renew};
+pub use kept::kept_by_force;
+pub use renewal::{ImageRenewal, name_to_renew, renew};
 
 /// The registry of image names without a registry.
 pub const HUB: &str = "docker.io";

@@ -311,13 +311,13 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
                 .warnings
                 .iter()
                 .for_each(|w| render::progress(&format!("Warning: {w}")));
-            if !args.spec.no_resolve_image
-                && (renews_image || !args.spec.wait.quiet)
-                && let Some(kept) = client::images::kept_by_force(&old.spec, &new, resolve || renews_image)
-            {
-                render::progress(&format!("Note: {kept}"));
-            }
             args.budget.apply(client, &args.service).await?;
+            if !args.spec.no_resolve_image {
+                let is_resolved = resolve || renews_image;
+                for kept in client::images::kept_by_force(client, &old.spec, &new, is_resolved).await {
+                    render::warn(&kept);
+                }
+            }
             render::line(&args.service);
             warn_of_ports(client, &new, std::slice::from_ref(&old)).await;
             return wait_for_update(client, &args.service, &old, base, &args.spec.wait).await;

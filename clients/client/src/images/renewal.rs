@@ -2,8 +2,6 @@
 //!
 //! Docker pulls such a name for each new task. Here all tasks run one image, and `choose` tells which updates change it.
 
-use std::collections::BTreeSet;
-
 use model::Level;
 use model::spec::{ImageRef, ServiceSpec};
 use proto::host::RegistryAuth;
@@ -123,20 +121,6 @@ pub async fn renew<E: CallError>(
     }
     (new.task.container.image, renewal) = decide(take, offers, &sent, running, copy, &found);
     Ok(renewal)
-}
-
-/// Names the tags whose images a forced update keeps without a lookup. It names all, because the pull policy of a companion or of an
-/// older service is not stored. `new` is the spec after [`renew`].
-pub fn kept_by_force(old: &ServiceSpec, new: &ServiceSpec, is_first_resolved: bool) -> Option<String> {
-    let mut kept = BTreeSet::from_iter(new.task.images());
-    kept.retain(|image| ImageRef::shown(image) != *image && old.task.images().any(|had| had == *image));
-    if is_first_resolved {
-        kept.remove(new.task.container.image.as_str());
-    }
-    let names = Vec::from_iter(kept.into_iter().map(ImageRef::shown)).join(", ");
-    (old.task.force_update != new.task.force_update && !names.is_empty()).then(|| {
-        format!("the forced update keeps the running image of {names}. For a newer one, deploy the files again, or name that of the first container with --image")
-    })
 }
 
 /// Whether the image was built or loaded in the cluster. Only the leader pins such a name.
@@ -293,29 +277,6 @@ mod tests {
             let said = renewal.warning.unwrap_or_default();
             assert_eq!(said.is_empty(), warning.is_empty(), "{row:?}: {said}");
             assert!(said.contains(warning), "{row:?}: {said}");
-        }
-    }
-
-    #[test]
-    fn a_forced_update_names_the_images_that_it_keeps() {
-        const RUNS: &str = "app:1@sha256:0a";
-        const PROXY: &str = "proxy:1@sha256:0c";
-        for row @ (first, companion, force_update, is_resolved, wanted) in [
-            (RUNS, PROXY, 0, false, ""),
-            (RUNS, PROXY, 1, false, "of app:1, proxy:1."),
-            (RUNS, PROXY, 1, true, "of proxy:1."),
-            (RUNS, RUNS, 1, true, ""),
-            (RUNS, "proxy@sha256:0c", 1, true, ""),
-            ("app:1@sha256:0b", RUNS, 1, true, "of app:1."),
-        ] {
-            let (mut old, mut own) = (ServiceSpec::default(), model::spec::Companion::default());
-            (old.task.container.image, own.container.image) = (RUNS.into(), companion.into());
-            old.task.companions.push(own);
-            let mut new = old.clone();
-            (new.task.container.image, new.task.force_update) = (first.into(), force_update);
-            let said = kept_by_force(&old, &new, is_resolved).unwrap_or_default();
-            assert_eq!(said.is_empty(), wanted.is_empty(), "{row:?}: {said}");
-            assert!(said.contains(wanted), "{row:?}: {said}");
         }
     }
 

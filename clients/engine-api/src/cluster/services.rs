@@ -293,11 +293,8 @@ pub(crate) async fn update(
         };
         let mut reply = daemon.reply(daemon.control().update(request).await).await?;
         reply.warnings.extend(renewal.warning);
-        // Docker keeps a pinned image too, without a warning.
-        if wanted.renews_image {
-            let kept = client::images::kept_by_force(&stored.spec, &wanted, true);
-            reply.warnings.extend(kept);
-        }
+        let kept = client::images::kept_by_force(&daemon, &stored.spec, &wanted, wanted.renews_image).await;
+        reply.warnings.extend(kept);
         reply.warnings.extend(wanted.task.log.warning());
         reply
     };
