@@ -6,10 +6,11 @@ use std::time::Duration;
 use client::project_containers::NamedService;
 use futures::StreamExt;
 
-use model::object::{Node, Object, Service, Task};
+use model::object::{Node, Object, Service, Task, Transient};
 use model::spec::{Companion, STACK_LABEL};
 use model::task_state::TaskState;
-use model::{NodeId, TaskId};
+use model::{Level, NodeId, TaskId};
+use proto::control::{Info, ListFollowsRequest};
 use proto::host::{Container, ContainerRequest};
 use proto::types::Kind;
 use tonic::Code;
@@ -176,8 +177,9 @@ pub(crate) async fn locate_in_projects(
         tasks => tasks?,
     };
     // A branch has the aliases of production.
-    let births = Box::pin(births(client)).await?;
-    let is_apart = |stack: &String| births.contains_key(stack) && !reference.starts_with(stack.as_str());
+    let apart = Box::pin(transients(client)).await?;
+    let is_apart =
+        |stack: &String| apart.iter().any(|own| own.name == *stack) && !reference.starts_with(stack.as_str());
     tasks.retain(|task| {
         has_process(task)
             && !task
@@ -206,14 +208,28 @@ pub(crate) async fn locate_in_projects(
     }
 }
 
-/// The birth of each stack that ends by itself. A worker, a host without a cluster and an older manager know none.
-pub(crate) async fn births(client: &Client) -> Result<std::collections::BTreeMap<String, u64>, Fail> {
-    let request = proto::control::ListFollowsRequest::default();
-    let all = match client.follows().list_follows(request).await {
-        Err(status) if matches!(status.code(), Code::FailedPrecondition | Code::Unimplemented) => Vec::new(),
-        reply => reply?.into_inner().transients,
+/// Whether a node can have no record of a stack that ends by itself: it is no manager, or its cluster lacks the level.
+fn knows_no_transients(info: &Info) -> bool {
+    !info.manager || (1..Level::TRANSIENT_STACKS.number()).contains(&info.level)
+}
+
+/// The stacks that end by themselves. A worker, a host without a cluster and an older manager know none.
+pub(crate) async fn transients(client: &Client) -> Result<Vec<Transient>, Fail> {
+    let status = match client.follows().list_follows(ListFollowsRequest::default()).await {
+        Ok(reply) => {
+            return Ok(reply
+                .into_inner()
+                .transients
+                .into_iter()
+                .map(Into::into)
+                .collect());
+        }
+        Err(status) => status,
     };
-    Ok(all.into_iter().map(|own| (own.name, own.birth)).collect())
+    if status.code() == Code::Unimplemented || knows_no_transients(&Box::pin(client.info()).await?) {
+        return Ok(Vec::new());
+    }
+    Err(status.into())
 }
 
 /// Finds the first running task of a service. Any other name is that of a container, as for [`locate_in_projects`].
@@ -533,6 +549,23 @@ mod tests {
                 (Err(error), Err(part)) => assert!(error.message.contains(part), "{}", error.message),
                 (result, wanted) => panic!("{:?} is not {wanted:?}", result.map_err(|e| e.message)),
             }
+        }
+    }
+
+    #[test]
+    fn the_refusal_of_a_manager_with_the_level_is_no_empty_list() {
+        for row @ (manager, level, wanted) in [
+            (false, 0, true),
+            (true, 7, true),
+            (true, 8, false),
+            (true, 0, false),
+        ] {
+            let info = Info {
+                manager,
+                level,
+                ..Info::default()
+            };
+            assert_eq!(knows_no_transients(&info), wanted, "{row:?}");
         }
     }
 }

@@ -283,8 +283,14 @@ pub(crate) fn only_its_branch_or_its_time_ends_a_stack(bed: &Bed) -> Outcome {
         "ends with its branch",
     )?;
     bed.refused(1, &format!("{up} -p pre-7"), "--expires and --parent pre")?;
-    let early = format!("compose -f {}/compose.yaml -p pre-9 build", git.folder.display());
-    bed.refused(1, &early, "up --expires")?;
+    let build = |stack: &str| {
+        format!(
+            "compose -f {}/compose.yaml -p {stack} build",
+            git.folder.display()
+        )
+    };
+    bed.refused(1, &build("pre-7"), "--expires and --parent")?;
+    bed.refused(1, &(build("shop") + " --expires 1h"), "not available")?;
     equal(
         "production's image after the refusals",
         &production(bed)?,
@@ -307,6 +313,13 @@ pub(crate) fn only_its_branch_or_its_time_ends_a_stack(bed: &Bed) -> Outcome {
     bed.ok(1, "stack unfollow --purge pre")?;
     lists(bed, "stack", 1)?;
     bed.runs(1, "pre-7_web", 1)?;
+    bed.ok(1, &(build("pre-8") + " --expires 1h --parent pre"))?;
+    contains(&bed.ok(1, "image ls")?, "pre-8-web-")?;
+    equal(
+        "production after a build before the first deploy",
+        &production(bed)?,
+        &before,
+    )?;
     bed.ok(1, &format!("{up} -d --expires 1h --parent pre -p pre-8"))?;
     bed.ok(1, "down -p pre-8")?;
     lists(bed, "stack", 2)?;

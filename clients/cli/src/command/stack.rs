@@ -219,7 +219,7 @@ async fn ls(client: &Client, args: &ListArgs) -> Result<(), Fail> {
     let mut stacks: BTreeMap<String, usize> = BTreeMap::new();
     let (services, transients) = tokio::join!(
         client.list(Kind::Service, &args.filter),
-        expiry::transients(client)
+        crate::locate::transients(client)
     );
     // An older manager, or one without a quorum, still lists its services.
     let transients = transients.unwrap_or_default();

@@ -7,103 +7,55 @@ use std::time::Duration;
 use client::stack::{self, FoundProject, Machine, ProjectOptions, PullOptions};
 use deploy::{Converted, ServiceImage};
 use model::spec::{ImageRef, STACK_LABEL, ServiceSpec};
-use proto::control::{ListFollowsRequest, ListPoliciesRequest, StackHistoryRequest};
-use proto::types::Kind;
 
 use super::unsupported::refuse_options;
 use crate::caller::Caller;
 use crate::client::{Client, Fail};
 use crate::command::build::Progress;
 use crate::command::registry::{self, TransferOutput};
+use crate::command::stack::expiry::{ExpiryArgs, birth_in};
 use crate::command::stack::terminal::Terminal;
 use crate::contexts::Contexts;
-use crate::locate::births;
+use crate::locate::transients;
 use crate::render;
 
 /// Longest wait for the managers. It outlasts an election.
 const BIRTHS_LIMIT: Duration = Duration::from_secs(5);
 
 /// The chosen services with the images that a deploy gives them, and the birth of their stack.
-/// Images need no quorum, so without an answer the stack counts as lasting.
+/// Images need no quorum, so without `--expires` and without an answer the stack counts as lasting.
 async fn convert(
     client: &Client,
     mut options: ProjectOptions,
     keys: &[String],
     with_dependencies: bool,
+    expiry: &ExpiryArgs,
 ) -> Result<(Converted, u64), Fail> {
-    let births = tokio::time::timeout(BIRTHS_LIMIT, Box::pin(births(client))).await;
-    let births = births.ok().and_then(Result::ok);
     (options.selection.keys, options.selection.no_deps) = (keys.to_vec(), !with_dependencies);
     let (machine, out) = (Machine::of_process()?, Terminal::default());
     let mut project = FoundProject::find(&machine, &options, &out)?.load()?;
-    let birth = births
-        .as_ref()
-        .and_then(|all| all.get(&project.name).copied())
-        .unwrap_or(0);
+    let known = if expiry.is_given() {
+        Some(Box::pin(expiry.claim(client, &project.name, false)).await?)
+    } else {
+        let all = tokio::time::timeout(BIRTHS_LIMIT, Box::pin(transients(client))).await;
+        all.ok()
+            .and_then(Result::ok)
+            .map(|all| birth_in(&all, &project.name))
+    };
+    let birth = known.unwrap_or(0);
     let chosen = stack::chosen_with_birth(&mut project, birth, &out)?;
     let has_build = |first: &ServiceImage| {
         once(first)
             .chain(&first.companions)
             .any(|own| own.build.is_some())
     };
-    if births.is_none() && chosen.images.iter().any(has_build) {
+    if known.is_none() && chosen.images.iter().any(has_build) {
         render::warn(&format!(
             "no manager has told whether stack {} ends by itself, so its images keep the names in its files",
             project.name
         ));
     }
     Ok((chosen, birth))
-}
-
-/// Whether the managers confirm that the history of a name has no service.
-async fn is_unused(client: &Client, name: &str) -> bool {
-    let request = StackHistoryRequest {
-        namespace: name.to_owned(),
-        to: None,
-    };
-    match client.control().stack_history(request).await {
-        Ok(reply) => reply.into_inner().revisions.iter().all(|revision| {
-            revision.more_changes == 0 && revision.changes.iter().all(|c| c.kind() != Kind::Service)
-        }),
-        Err(status) => status.code() == tonic::Code::NotFound,
-    }
-}
-
-/// The parent after which a new stack is named. Between its children, only a policy or a followed repository shows a parent.
-async fn future_parent(client: &Client, stack: &str) -> Option<String> {
-    if !stack.contains('-') || !is_unused(client, stack).await {
-        return None;
-    }
-    let request = ListFollowsRequest::default();
-    let listed = client.follows().list_follows(request).await.ok()?.into_inner();
-    let mut names = BTreeSet::from_iter(listed.transients.into_iter().map(|own| own.parent));
-    names.extend(
-        listed
-            .follows
-            .into_iter()
-            .filter_map(|own| own.follow)
-            .map(|own| own.stack),
-    );
-    let request = ListPoliciesRequest::default();
-    let reply = client.policies().list_policies(request).await.ok()?.into_inner();
-    names.extend(reply.policies.into_iter().map(|own| own.stack));
-    names.retain(|name| stack.starts_with(&format!("{name}-")));
-    for name in names {
-        if is_unused(client, &name).await {
-            return Some(name);
-        }
-    }
-    None
-}
-
-/// Refuses a build for a child that does not exist yet, because it would move the tags of production.
-async fn refuse_future_child(client: &Client, stack: &str) -> Result<(), Fail> {
-    match tokio::time::timeout(BIRTHS_LIMIT, Box::pin(future_parent(client, stack))).await {
-        Ok(Some(parent)) => Err(Fail::new(format!(
-            "stack {stack} is named like a child of {parent} and does not exist yet, so this build would move tags that production may use: let `rswarm up --expires DURATION --parent {parent} -p {stack}` build it. For a stack that lasts, use `rswarm up --build`"
-        ))),
-        Ok(None) | Err(_) => Ok(()),
-    }
 }
 
 /// The tags that the builds of a project set.
@@ -138,7 +90,7 @@ fn shares_tag(spec: &ServiceSpec, stack: &str, tag: &str) -> bool {
 
 /// Says who else runs the tags that a build moves. It refuses nothing, because a pipeline may build under one name and deploy under another.
 async fn warn_of_shared_tags(client: &Client, project: &Converted) {
-    const ADVICE: &str = "For a preview, let `rswarm up --expires` build";
+    const ADVICE: &str = "For a preview, give `compose build` the --expires and --parent of its `up`";
     let (stack, tags) = (&project.stack.namespace, built_names(project));
     if tags.is_empty() || client.info().await.is_ok_and(|info| !info.active) {
         return;
@@ -197,7 +149,8 @@ pub(super) async fn pull(
     options: ProjectOptions,
     args: ComposePullArgs,
 ) -> Result<u8, Fail> {
-    let (project, _) = convert(client, options, &args.services, args.include_deps).await?;
+    let expiry = ExpiryArgs::default();
+    let (project, _) = convert(client, options, &args.services, args.include_deps, &expiry).await?;
     let how = PullOptions {
         only_missing: args.policy == "missing",
         skips_buildable: args.ignore_buildable,
@@ -264,6 +217,8 @@ pub(super) struct ComposeBuildArgs {
     /// Refused: `compose config` prints the builds
     #[arg(long, hide = true)]
     print: bool,
+    #[command(flatten)]
+    expiry: ExpiryArgs,
     /// Keys of services [default: all]
     #[arg(value_name = "SERVICE")]
     services: Vec<String>,
@@ -299,10 +254,22 @@ pub(super) async fn build(
     } else {
         args.progress.unwrap_or_default()
     };
-    let (project, birth) = convert(client, options, &args.services, args.with_dependencies).await?;
+    let (project, birth) = convert(
+        client,
+        options,
+        &args.services,
+        args.with_dependencies,
+        &args.expiry,
+    )
+    .await?;
     if birth == 0 {
-        refuse_future_child(client, &project.stack.namespace).await?;
         warn_of_shared_tags(client, &project).await;
+    } else if !args.expiry.is_given() {
+        // This build would be harmless, but the same pipeline moves production's tags for each new stack.
+        return Err(Fail::new(format!(
+            "stack {} ends by itself: give `compose build` the --expires and --parent of its `up`, or push to its branch. Without them, a build before the first deploy moves the tags in the files, which production may use",
+            project.stack.namespace
+        )));
     }
     let values = Caller::this().env(&[], &args.build_arg)?;
     let edit = |build: &mut deploy::Build| {
@@ -360,7 +327,8 @@ pub(super) async fn push(
     options: ProjectOptions,
     args: ComposePushArgs,
 ) -> Result<u8, Fail> {
-    let (project, _) = convert(client, options, &args.services, args.include_deps).await?;
+    let expiry = ExpiryArgs::default();
+    let (project, _) = convert(client, options, &args.services, args.include_deps, &expiry).await?;
     let names = built_names(&project);
     if names.is_empty() {
         render::warn("nothing is pushed, because no service has `build`");

@@ -1,13 +1,13 @@
-//! The options that let a stack end by itself, and the list of such stacks.
+//! The options that let a stack end by itself, and questions about such stacks.
 
 use std::time::{Duration, Instant};
 
 use model::object::{Transient, TransientLife};
 use model::units::parse_duration;
-use proto::control::{ClaimStackRequest, ListFollowsRequest};
-use tonic::Code;
+use proto::control::ClaimStackRequest;
 
 use crate::client::{Client, Fail};
+use crate::locate::transients;
 use crate::render;
 
 /// Longest wait for the name of an ended stack. The leader looks each second.
@@ -17,7 +17,7 @@ const NAME_STEP: Duration = Duration::from_millis(200);
 
 // Options for a stack that expires.
 #[derive(clap::Args, Default)]
-pub(super) struct ExpiryArgs {
+pub(crate) struct ExpiryArgs {
     /// Remove the stack with its volumes and built images this long after its last deploy, such as 72h; its name must be new
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     expires: Option<Duration>,
@@ -30,12 +30,16 @@ pub(super) struct ExpiryArgs {
 }
 
 impl ExpiryArgs {
+    pub(crate) const fn is_given(&self) -> bool {
+        self.expires.is_some()
+    }
+
     pub(super) const fn has_parent(&self) -> bool {
         self.parent.is_some()
     }
 
     /// Claims the name, and returns the birth of its stack; 0 without `--expires`. A dry run only looks it up.
-    pub(super) async fn claim(&self, client: &Client, stack: &str, is_dry_run: bool) -> Result<u64, Fail> {
+    pub(crate) async fn claim(&self, client: &Client, stack: &str, is_dry_run: bool) -> Result<u64, Fail> {
         if self.only_compares {
             return Ok(birth_of(client, stack).await);
         }
@@ -55,20 +59,22 @@ impl ExpiryArgs {
 
 /// The birth of a stack; 0 if it lasts. Also 0 without an answer, as from an older manager: the leader refuses a wrong birth.
 pub(crate) async fn birth_of(client: &Client, stack: &str) -> u64 {
-    let all = transients(client).await.unwrap_or_default();
+    birth_in(&transients(client).await.unwrap_or_default(), stack)
+}
+
+/// The birth of a stack; 0 if the list lacks it.
+pub(crate) fn birth_in(all: &[Transient], stack: &str) -> u64 {
     all.iter()
         .find(|own| own.name == stack)
         .map_or(0, |own| own.birth)
 }
 
-/// Whether a stack has a deadline, and has not ended. An older manager knows no deadlines.
+/// Whether a stack has a deadline, and has not ended.
 pub(crate) async fn will_expire(client: &Client, stack: &str) -> Result<bool, Fail> {
-    let all = match client.follows().list_follows(ListFollowsRequest::default()).await {
-        Err(status) if matches!(status.code(), Code::FailedPrecondition | Code::Unimplemented) => Vec::new(),
-        reply => reply?.into_inner().transients,
-    };
-    let mut all = all.into_iter().map(Transient::from);
-    Ok(all.any(|own| own.name == stack && own.expiry().is_some() && own.ending.is_none()))
+    let all = transients(client).await?;
+    Ok(all
+        .iter()
+        .any(|own| own.name == stack && own.expiry().is_some() && own.ending.is_none()))
 }
 
 /// Waits until the next deploy can claim the name of an ended stack, or warns.
@@ -85,20 +91,6 @@ pub(crate) async fn wait_for_name(client: &Client, stack: &str) -> Result<(), Fa
         "the removal of stack {stack} goes on by itself: its name is free when `rswarm stack ls` no longer lists it"
     ));
     Ok(())
-}
-
-/// The stacks that end by themselves.
-pub(super) async fn transients(client: &Client) -> Result<Vec<Transient>, Fail> {
-    let reply = client
-        .follows()
-        .list_follows(ListFollowsRequest::default())
-        .await?;
-    Ok(reply
-        .into_inner()
-        .transients
-        .into_iter()
-        .map(Into::into)
-        .collect())
 }
 
 /// When a stack ends, for a list.
