@@ -31,7 +31,7 @@ const NOTES: &str = r#"{{ .Release.Revision }} {{ .Release.IsUpgrade }} {{ .Valu
 
 /// A chart, and the answer that the managers would give about its stack.
 struct ChartLife {
-    _folder: tempfile::TempDir,
+    folder: tempfile::TempDir,
     machine: Machine,
     charts: [Chart; 1],
     reply: GetReleaseReply,
@@ -52,7 +52,7 @@ impl ChartLife {
         let chart = Chart::local(&machine, "store".into(), folder.path().display().to_string());
         Self {
             charts: [chart.unwrap()],
-            _folder: folder,
+            folder,
             machine,
             reply: GetReleaseReply::default(),
         }
@@ -115,6 +115,34 @@ fn with_helm_a_password_that_only_lookup_keeps_is_inherited() {
     ] {
         let next = life.up(set, EarlierValues::Replaceable, &[]);
         assert_eq!(next.inherited_secrets("shop").concat(), wanted, "{set}");
+    }
+}
+
+#[test]
+fn with_helm_a_dropped_password_is_inherited_although_no_install_makes_one_up() {
+    for fallback in [
+        r#"(required "give root" .Values.root)"#,
+        r#"(.Values.root | default "fixed")"#,
+    ] {
+        let mut life = ChartLife::new();
+        let template = r#"
+{{- $found := lookup "v1" "Secret" .Release.Namespace "db" }}
+apiVersion: v1
+kind: Secret
+metadata: {name: db}
+data:
+  root: {{ if $found }}{{ $found.data.root }}{{ else }}{{ b64enc FALLBACK }}{{ end }}
+"#;
+        let path = life.folder.path().join("templates/all.yaml");
+        std::fs::write(path, template.replace("FALLBACK", fallback)).unwrap();
+        for (set, wanted) in [("root=given", ""), ("size=large", "shop_db.root")] {
+            let next = life.up(set, EarlierValues::Replaceable, &[]);
+            assert_eq!(
+                next.inherited_secrets("shop").concat(),
+                wanted,
+                "{fallback}: {set}"
+            );
+        }
     }
 }
 
