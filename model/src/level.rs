@@ -215,6 +215,8 @@ impl Level {
     pub const REPLACED_FILES: Self = Self(8);
     /// Lowest level at which a spread preference may name no property of nodes. An older manager would refuse each update of its service.
     pub const UNKNOWN_SPREAD: Self = Self(8);
+    /// The managers tell which completed jobs have outlived their time to live.
+    pub const EXPIRED_JOBS: Self = Self(8);
     /// The highest level that this build knows. The lower ones are released, and therefore closed.
     pub const OURS: Self = Self(8);
 

@@ -250,7 +250,9 @@ fn digest_of_specs(converted: &Converted, builds: &Labels, prepared: &StackSpec)
     let mut sum = digest::Context::new(&digest::SHA256);
     sum.update(&proto::types::StackSpec::from(&converted.stack).encode_length_delimited_to_vec());
     sum.update(format!("{:?}", (builds, &converted.image_mounts)).as_bytes());
-    for spec in &prepared.services {
+    // The place of a completed job in the prepared stack depends on whether it runs again.
+    let names = converted.stack.services.iter().map(|spec| &spec.name);
+    for spec in names.filter_map(|name| prepared.services.iter().find(|spec| spec.name == *name)) {
         let own = converted.images.iter().filter(|image| image.service == spec.name);
         let sources = own.flat_map(|first| std::iter::once(first).chain(&first.companions));
         for (source, image) in sources.zip(spec.task.images()) {

@@ -9,6 +9,7 @@ use super::attempts::DeployAttempts;
 use super::decide::convert::{ProjectDraft, check, is_deployed_as_it_is};
 use super::decide::decision::decide;
 use super::decide::options::DeployOptions;
+use super::decide::unnamed_workloads::job_ttls;
 use super::decide::view::ClusterView;
 use super::frontend::{Frontend, StackError};
 use super::load::project::LoadedProject;
@@ -135,10 +136,12 @@ async fn read<F: Frontend>(
         first.deployed?
     };
     let removed = removed_services(client, &converted.stack, &stored).await?;
+    let ttls = job_ttls(project, &deployed);
+    let expired_jobs = facts::expired_jobs(client, frontend, &info, &project.name, ttls).await?;
     let view = ClusterView {
         info,
         index: first.index,
-        read_at: Some(crate::time::now()),
+        expired_jobs,
         deployed,
         removed,
         source: first.source,

@@ -1,13 +1,14 @@
 //! Decides which hooks and jobs with [`RUNS_LABEL`] a change of their stack runs.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use model::Level;
 use model::job::RunState;
 use model::object::{Object, ObjectKind, Service, SourceRole, Stack};
 use model::spec::{
     CompanionRole, RUNS_AT_INSTALL, RUNS_AT_UPGRADE, RUNS_LABEL, ServiceMode, ServiceSpec, StackSpec,
 };
+use model::{Level, Timestamp};
 
 use super::Refusal;
 use crate::network::routes::service_named;
@@ -132,6 +133,25 @@ pub fn has_failed_hook(state: &State, stack: &str) -> bool {
     let jobs = own_services(state, stack);
     jobs.iter()
         .any(|job| is_later(&job.spec.name) && !is_skipped(job) && last_run(job) == Some(RunState::Failed))
+}
+
+/// The completed jobs of a stack that Kubernetes would have removed by `now`, so that a deploy of their manifests runs them again.
+/// `ttl_seconds` has their times to live, by their names.
+pub fn expired_jobs(
+    state: &State,
+    stack: &str,
+    ttl_seconds: &BTreeMap<String, u64>,
+    now: Timestamp,
+) -> Vec<String> {
+    let expired = |job: Arc<Service>| {
+        let (ttl, run) = (*ttl_seconds.get(&job.spec.name)?, job.job.as_ref()?.runs.last()?);
+        let has_completed = job.spec.schedule.is_none() && run.state == RunState::Completed;
+        (has_completed && now.since(run.ended_at?).as_secs() >= ttl).then(|| job.spec.name.clone())
+    };
+    own_services(state, stack)
+        .into_iter()
+        .filter_map(expired)
+        .collect()
 }
 
 pub(super) fn last_run(job: &Service) -> Option<RunState> {

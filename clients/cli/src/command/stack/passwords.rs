@@ -24,6 +24,7 @@ pub(super) async fn run(client: &Client, args: &PasswordsArgs) -> Result<(), Fai
     let request = GetReleaseRequest {
         namespace: stack.clone(),
         wants_earlier: args.earlier,
+        ..GetReleaseRequest::default()
     };
     let reply = client.control().get_release(request).await;
     let reply = client.reply(reply).await?;

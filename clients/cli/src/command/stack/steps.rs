@@ -27,7 +27,7 @@ async fn leader_takes_steps(client: &Client, stack: &str) -> Result<bool, Fail> 
     }
     let request = GetReleaseRequest {
         namespace: stack.to_owned(),
-        wants_earlier: false,
+        ..GetReleaseRequest::default()
     };
     let reply = client.control().get_release(request).await?;
     Ok(reply.into_inner().takes_steps)

@@ -114,11 +114,7 @@ impl ProjectDraft {
     ) -> Result<Self, StackError> {
         let (whole, stored) = ((&converted.stack, node), view.stored());
         let mut unnamed = unnamed_workloads::decide(project, whole, &view.deployed, options.force_recreate)?;
-        // A followed repository is deployed at times that nobody chooses.
-        let now = view.read_at.filter(|_| !project.is_commit());
-        let expired_jobs = now.map_or_else(Vec::new, |now| {
-            unnamed_workloads::expired_jobs(project, &view.deployed, now)
-        });
+        let expired_jobs = view.expired_jobs.clone();
         unnamed.retain(|name, _| !expired_jobs.contains(name));
         let changed = unnamed.values_mut().filter_map(|fate| match fate {
             WorkloadFate::Changed { spec, .. } => Some(&mut **spec),

@@ -12,7 +12,7 @@ use deploy::{Converted, ProjectNode};
 use model::job::RunState;
 use model::object::Service;
 use model::spec::{Mount, MountKind, ServiceMode, ServiceSpec, StackSpec, VOLUME_SIZE_LABEL};
-use model::{ConfigId, SecretId, Timestamp};
+use model::{ConfigId, SecretId};
 
 use super::merge;
 use crate::stack::frontend::StackError;
@@ -97,37 +97,30 @@ pub(crate) fn decide(
     Ok(fates)
 }
 
-/// The services of the named Jobs that Kubernetes would have removed by `now`, and so would run again. Hooks have their own events.
-pub(crate) fn expired_jobs(
-    project: &LoadedProject<'_>,
-    deployed: &[Arc<Service>],
-    now: Timestamp,
-) -> Vec<String> {
-    let (hooks, mut expired) = (project.compose.manifest_hooks(), Vec::new());
+/// The time to live in seconds of each named Job that is deployed, by the name of its service. Hooks have their own events.
+pub(crate) fn job_ttls(project: &LoadedProject<'_>, deployed: &[Arc<Service>]) -> BTreeMap<String, u64> {
+    let (hooks, mut ttls) = (project.compose.manifest_hooks(), BTreeMap::new());
     for job in project
         .next_release()
         .named_objects()
         .filter(|own| own.kind == "Job")
     {
+        let Some(seconds) = ttl_seconds(job) else {
+            continue;
+        };
         let mut keys = job.possible_keys();
         keys.retain(|key| !hooks.of_deploys.contains(key) && !hooks.of_rollbacks.contains(key));
-        let is_expired = |name: &String| {
-            deployed
-                .iter()
-                .any(|live| live.spec.name == *name && has_expired(job, live, now))
-        };
         let names = keys.iter().map(|key| deploy::service_name(&project.name, key));
-        expired.extend(names.filter(is_expired));
+        ttls.extend(names.map(|name| (name, seconds)));
     }
-    expired
+    ttls.retain(|name: &String, _| deployed.iter().any(|live| live.spec.name == *name));
+    ttls
 }
 
-fn has_expired(job: &StoredObject, live: &Service, now: Timestamp) -> bool {
+fn ttl_seconds(job: &StoredObject) -> Option<u64> {
     // Helm prints large numbers as 1e+06.
-    let seconds = job.to_json()["spec"]["ttlSecondsAfterFinished"].as_f64();
-    let life = seconds.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
-    let end = live.job.as_ref().and_then(|own| own.runs.last()?.ended_at);
-    has_completed(live) && life.zip(end).is_some_and(|(life, end)| now.since(end) >= life)
+    let seconds = job.to_json()["spec"]["ttlSecondsAfterFinished"].as_f64()?;
+    Some(Duration::try_from_secs_f64(seconds).ok()?.as_secs())
 }
 
 /// The specs that the stored manifests give, and those that they give without the named objects.
@@ -328,18 +321,8 @@ mod tests {
     }
 
     #[test]
-    fn a_completed_job_expires_after_its_time_to_live() {
-        let mut job = live(spec("a", "red", 1));
-        job.job.get_or_insert_default().runs.push(model::job::JobRun {
-            iteration: 1,
-            due_at: None,
-            started_at: Timestamp(0),
-            ended_at: Some(Timestamp(1_000)),
-            state: RunState::Completed,
-            completed: 1,
-            failed: 0,
-        });
-        for (seconds, wanted) in [("0", true), ("60", true), ("61", false), ("null", false)] {
+    fn a_manifest_gives_the_time_to_live_of_its_job() {
+        for (seconds, wanted) in [("0", Some(0)), ("60", Some(60)), ("-1", None), ("null", None)] {
             let source = deploy::Source {
                 name: "job.yaml".into(),
                 text: format!(
@@ -347,11 +330,7 @@ mod tests {
                 ),
             };
             let objects = deploy::kubernetes::objects_of(&[source], &[], "").unwrap();
-            assert_eq!(
-                has_expired(&objects[0], &job, Timestamp(61_000)),
-                wanted,
-                "{seconds}"
-            );
+            assert_eq!(ttl_seconds(&objects[0]), wanted, "{seconds}");
         }
     }
 

@@ -20,8 +20,8 @@ pub(crate) struct ClusterView {
     pub info: Info,
     /// The index of the log at which the stack was read.
     pub index: u64,
-    /// The time of that read; absent for an edit, which repeats no job.
-    pub read_at: Option<model::Timestamp>,
+    /// The named Jobs whose time to live is over, as the managers say.
+    pub expired_jobs: Vec<String>,
     pub deployed: Vec<Arc<Service>>,
     /// The last specs of the services that the stack had.
     pub removed: Vec<Arc<ServiceSpec>>,

@@ -106,7 +106,7 @@ impl KnownRelease {
         let (services, index) = crate::stack::services_with_index(client, stack).await?;
         let request = GetReleaseRequest {
             namespace: stack.to_owned(),
-            wants_earlier: false,
+            ..GetReleaseRequest::default()
         };
         let reply = match client.control().get_release(request).await {
             Err(status) if status.code() == tonic::Code::Unimplemented => GetReleaseReply {

@@ -1,16 +1,17 @@
 //! Reads what every deploy needs of its stack, and gives a project the parts that only the cluster has.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures::future::OptionFuture;
 use model::Level;
 use model::object::Service;
 use model::spec::{Reading, StackSource};
-use proto::control::{GetStackSourceRequest, Info};
+use proto::control::{GetReleaseRequest, GetStackSourceRequest, Info};
 
 use crate::calls::{CallError, Client};
 use crate::stack::decide::manifest_gaps::found_secrets;
-use crate::stack::frontend::StackError;
+use crate::stack::frontend::{Frontend, StackError};
 use crate::stack::load::project::LoadedProject;
 use crate::stack::load::selection::Start;
 
@@ -74,6 +75,32 @@ pub(crate) async fn read<E: CallError + From<StackError>>(
         index: project.release_index().unwrap_or(listed_at),
         source,
     })
+}
+
+/// Asks which jobs have outlived their times to live. The deploy must know it early, because those get new images and secrets.
+pub(crate) async fn expired_jobs<F: Frontend>(
+    client: &Client<F::Error>,
+    frontend: &F,
+    info: &Info,
+    stack: &str,
+    job_ttl_seconds: BTreeMap<String, u64>,
+) -> Result<Vec<String>, F::Error> {
+    let needed = Level::EXPIRED_JOBS.number();
+    if job_ttl_seconds.is_empty() || info.level < needed {
+        for name in job_ttl_seconds.keys() {
+            frontend.warn(&format!(
+                "job {name}: ttlSecondsAfterFinished has no effect below feature level {needed}. `rswarm up --force-recreate SERVICE` repeats a completed Job"
+            ));
+        }
+        return Ok(Vec::new());
+    }
+    let request = GetReleaseRequest {
+        namespace: stack.to_owned(),
+        wants_earlier: false,
+        job_ttl_seconds,
+    };
+    let reply = client.control().get_release(request).await;
+    Ok(client.reply(reply).await?.expired_jobs)
 }
 
 /// Enables the running sidecars of active services. As in Compose, `up` ends no service of an inactive profile.

@@ -189,6 +189,27 @@ fn a_completed_job_runs_again_only_as_its_label_says() {
 }
 
 #[test]
+fn a_completed_job_expires_by_the_time_of_the_log() {
+    let mut sim = Sim::new(2);
+    sim.deploys(with_job(RUNS_ON_CHANGE, "one"), false);
+    let seed = crate::network::routes::service_named(&sim.state, "shop_seed").unwrap();
+    let run = seed.job.as_ref().unwrap().runs.last().unwrap();
+    let now = run.ended_at.unwrap() + Duration::from_secs(60);
+    for row @ (stack, name, seconds, wanted) in [
+        ("shop", "shop_seed", 0, "shop_seed"),
+        ("shop", "shop_seed", 60, "shop_seed"),
+        ("shop", "shop_seed", 61, ""),
+        ("shop", "shop_seed", u64::MAX, ""),
+        ("shop", "shop_web", 0, ""),
+        ("blog", "shop_seed", 0, ""),
+    ] {
+        let ttls = BTreeMap::from([(name.to_owned(), seconds)]);
+        let expired = admit::expired_jobs(&sim.state, stack, &ttls, now);
+        assert_eq!(expired.concat(), wanted, "{row:?}");
+    }
+}
+
+#[test]
 fn a_wish_for_renewed_images_leaves_a_completed_job_as_it_is() {
     let mut sim = Sim::new(2);
     sim.write_at(model::Level::OURS);

@@ -593,7 +593,11 @@ impl Control for ControlRpc {
         &self,
         request: Request<wire::GetReleaseRequest>,
     ) -> RpcResult<wire::GetReleaseReply> {
-        self.read_as(request, stacks::release).await
+        let log = &self.manager.require_cluster()?.log;
+        self.read_as(request, |sight, request| {
+            stacks::release(sight, request, log.now())
+        })
+        .await
     }
 
     async fn compare_stack(

@@ -430,6 +430,7 @@ pub(super) fn source(
 pub(super) fn release(
     sight: Sight<'_>,
     request: &wire::GetReleaseRequest,
+    now: model::Timestamp,
 ) -> Result<wire::GetReleaseReply, Status> {
     let (state, name) = (sight.state, request.namespace.as_str());
     (sight.require(Role::Deploy, Some(name))).map_err(refused)?;
@@ -442,6 +443,7 @@ pub(super) fn release(
         passwords: passwords.iter().map(|secret| (&*secret.spec).into()).collect(),
         is_installed: admit::is_installed(state, name),
         has_failed_hook: admit::has_failed_hook(state, name),
+        expired_jobs: admit::expired_jobs(state, name, &request.job_ttl_seconds, now),
         takes_steps: state.level() >= model::Level::DEPLOY_STEPS,
     })
 }
