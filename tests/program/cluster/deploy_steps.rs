@@ -38,6 +38,17 @@ const BLOG: &str = r#"services:
 volumes: {data: {}}
 "#;
 
+const JOB: &str = r#"apiVersion: batch/v1
+kind: Job
+metadata: {name: ttl-SECONDS}
+spec:
+  ttlSecondsAfterFinished: SECONDS
+  template:
+    spec:
+      restartPolicy: Never
+      containers: [{name: dump, image: "web:v1", command: [sh, -c, "exit 0"]}]
+"#;
+
 fn runs_version(bed: &Bed, service: &str, version: &str) -> Outcome {
     until(&format!("{service} runs version {version}"), PATIENCE, || {
         let said = bed.types(1, &format!("exec {service}.1 sh -c 'echo $VERSION'"))?;
@@ -135,6 +146,27 @@ fn steps_outlast_client_and_leader_but_not_their_token(bed: &Bed) -> Outcome {
     runs_version(bed, "shop_web", "4")
 }
 
+fn a_token_repeats_only_the_job_that_has_expired(bed: &Bed) -> Outcome {
+    let (laptop, address) = (Laptop(bed), bed.host(1).address());
+    let token = bed.ok(1, "token create dumps --grant deploy:dumps")?;
+    let rswarm = format!(
+        "export RSWARM_SOCKET=https://{address}:2378 RSWARM_TOKEN={}; rswarm",
+        token.trim()
+    );
+    laptop.soon(&format!("{rswarm} auth status"), true, "deploy:dumps")?;
+    let jobs = ["0", "3600"].map(|seconds| JOB.replace("SECONDS", seconds));
+    fs::write(bed.hosts.dir().join("laptop/dumps.yaml"), jobs.join("---\n"))?;
+    let up = || laptop.ok(&format!("{rswarm} up -p dumps -f dumps.yaml"), "");
+    let tasks = |seconds: u32| bed.ok(1, &format!("service ps -q dumps_ttl-{seconds}"));
+    up()?;
+    let (expired, kept) = (tasks(0)?, tasks(3600)?);
+    until("the expired job has a new task", PATIENCE, || {
+        up()?;
+        Ok(is(tasks(0)?.lines().any(|id| !expired.contains(id)), true))
+    })?;
+    equal("the tasks of the other job", tasks(3600)?, kept)
+}
+
 fn an_atomic_deploy_leaves_its_database(bed: &Bed) -> Outcome {
     let folder = bed.hosts.dir().join("blog");
     fs::create_dir_all(&folder)?;
@@ -157,5 +189,6 @@ pub(crate) fn end_without_the_client(bed: &Bed) -> Outcome {
         bed.ok(1, &format!("node update --availability pause {host}"))?;
     }
     steps_outlast_client_and_leader_but_not_their_token(bed)?;
+    a_token_repeats_only_the_job_that_has_expired(bed)?;
     an_atomic_deploy_leaves_its_database(bed)
 }
