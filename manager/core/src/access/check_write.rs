@@ -343,11 +343,12 @@ fn is_variant_of(known: &ServiceSpec, present: &ServiceSpec, spec: &ServiceSpec)
     }
 }
 
-/// Whether `spec` is a variant of the `present` one, apart from exposed ports. They grant nothing, and the same files add them after
-/// an upgrade.
+/// Whether `spec` is a variant of the `present` one, apart from exposed ports and the renewal of the image. They change no task,
+/// and the same files add them after an upgrade.
 pub(super) fn is_same_for_policy(present: &ServiceSpec, spec: &ServiceSpec) -> bool {
     let mut known = present.clone();
     known.exposed_ports.clone_from(&spec.exposed_ports);
+    known.renews_image = spec.renews_image;
     is_variant_of(&known, present, spec)
 }
 

@@ -829,6 +829,26 @@ fn a_token_adds_exposed_ports_and_replaces_no_task() {
 }
 
 #[test]
+fn the_renewal_of_an_image_refuses_no_token_and_begins_only_within_the_policy() {
+    let mut sim = with_bind();
+    for row @ (grants, sent, wanted) in [
+        ("deploy:shop", true, false),
+        ("admin", true, true),
+        ("deploy:shop", true, true),
+        ("deploy:shop", false, false),
+    ] {
+        let said = sim.update_as(grants, "shop_web", |s| s.renews_image = sent);
+        assert_eq!(said, "", "{row:?}");
+        assert_eq!(sim.stored_spec("shop_web").renews_image, wanted, "{row:?}");
+    }
+    let (mut sim, mut shop) = (cluster(), stack("shop"));
+    assert_eq!(sim.deploy_as("deploy:shop", &shop), "");
+    shop.services[0].renews_image = true;
+    assert_eq!(sim.deploy_as("deploy:shop", &shop), "");
+    assert!(sim.stored_spec("shop_web").renews_image);
+}
+
+#[test]
 fn a_token_and_an_administrator_in_turn_replace_no_task() {
     for grants in [["admin", "deploy:shop"], ["deploy:shop", "admin"]] {
         let (mut sim, mut shop) = (cluster(), stack("shop"));

@@ -15,7 +15,7 @@ use super::policy::{allows, is_confined};
 use super::sharing::had;
 use super::transients::{drop_shared_names, rights_inside};
 use super::verdict::PolicyVerdict;
-use super::violations::{avoids_managers, chooses_managers};
+use super::violations::{avoids_managers, chooses_managers, of_service};
 use crate::admit::Refusal;
 use crate::network::routes::service_named;
 use crate::schedule::OFF_MANAGERS;
@@ -55,6 +55,14 @@ pub fn confine(
         && let Some(stored) = stored
     {
         name_owners(&Neighbourhood::new(state, state, stack), spec, Some(&stored.spec));
+    }
+    // An administrator's restart must not bring the user's image into a service that has more than the policy allows.
+    if spec.renews_image
+        && is_confined(state, rights, stack)
+        && let Some(stored) = stored.filter(|stored| !stored.spec.renews_image)
+    {
+        let around = Neighbourhood::new(state, state, stack);
+        spec.renews_image = of_service(&around, &stored.spec).is_empty();
     }
     // A restart or scaling must stay one.
     let is_same = stored.is_some_and(|stored| is_same_for_policy(&stored.spec, spec));
