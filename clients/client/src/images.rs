@@ -7,6 +7,7 @@ mod renewal;
 use std::time::Duration;
 
 use model::Level;
+use model::access::Role;
 use model::constraint::canonical;
 use model::spec::{ImageId, ImageRef, STACK_LABEL, SecretSpec, ServiceSpec};
 use proto::control::{CreateRequest, Spec, StoreRegistryLoginRequest, spec};
@@ -108,6 +109,12 @@ pub async fn covers_all_nodes<E: CallError>(client: &Client<E>, architectures: &
     };
     let nodes = client.nodes(&[]).await?;
     Ok(nodes.iter().all(|(node, _)| has(&node.description.platform.arch)))
+}
+
+/// Whether the user's role is known to allow no lookup. Each attempt would leave a refusal in the audit log.
+async fn lacks_role_for_lookups<E: CallError>(client: &Client<E>) -> bool {
+    let rights = client.rights().await;
+    rights.is_ok_and(|rights| rights.strongest() < Some(Role::Deploy))
 }
 
 async fn ask<E: CallError>(

@@ -39,6 +39,8 @@ pub(crate) fn each_role_stays_in_its_stack(bed: &Bed) -> Outcome {
 
 fn operators_keep_what_they_cannot_see(team: &Team<'_>) -> Outcome {
     team.ok("operate:shop", "service update -d --force shop_idle")?;
+    let refusals = team.bed.ok(team.entry, "audit --refused --no-trunc")?;
+    equal(&refusals, refusals.contains("image resolve"), false)?;
     let spec = team.bed.ok(1, "service inspect shop_idle")?;
     contains(&spec, "\"ForceUpdate\": 1")?;
     contains(&spec, "KEY=s3cret-shop")?;

@@ -7,23 +7,27 @@ use model::spec::{ImageRef, ServiceSpec};
 use tokio::time::{Instant, timeout_at};
 
 use super::held::holders_of;
-use super::{ask, login_stack, question};
+use super::{ask, lacks_role_for_lookups, login_stack, question};
 use crate::calls::{CallError, Client};
 
 /// Time limit for all lookups of one update. They give only a warning, so a silent registry must not hold up the command.
 const LOOKUPS_LIMIT: Duration = Duration::from_secs(3);
 
 /// Returns a warning for each image that a forced update has kept, unless its tag is known to mean that image still. `new` is the
-/// spec after [`super::renew`].
+/// spec after [`super::renew`]. A user who may only restart services can take no other image, and gets no warning.
 pub async fn kept_by_force<E: CallError>(
     client: &Client<E>,
     old: &ServiceSpec,
     new: &ServiceSpec,
     is_first_resolved: bool,
 ) -> Vec<String> {
+    let images = kept_images(old, new, is_first_resolved);
+    if images.is_empty() || Box::pin(lacks_role_for_lookups(client)).await {
+        return Vec::new();
+    }
     let deadline = Instant::now() + LOOKUPS_LIMIT;
     let mut warnings = Vec::new();
-    for image in kept_images(old, new, is_first_resolved) {
+    for image in images {
         let lookup = Box::pin(has_moved(client, login_stack(new), &image));
         let is_moved = timeout_at(deadline, lookup).await.ok().flatten();
         warnings.extend(warning(&image, image == new.task.container.image, is_moved));

@@ -8,7 +8,10 @@ use proto::host::RegistryAuth;
 use tonic::{Code, Status};
 
 use super::held::{build_of, older_build};
-use super::{ResolvedImage, ask, find_in_cluster, is_open, login_stack, or_copy_of_service, question};
+use super::{
+    ResolvedImage, ask, find_in_cluster, is_open, lacks_role_for_lookups, login_stack, or_copy_of_service,
+    question,
+};
 use crate::calls::{CallError, Client};
 
 /// What [`renew`] has found, apart from the image that it has written into the spec.
@@ -84,9 +87,14 @@ pub async fn renew<E: CallError>(
     running.unwrap_or(&name).clone_into(&mut new.task.container.image);
     new.renews_image &= old.is_some();
 
+    let wants_newest = take == Take::Newest || offers;
+    if Box::pin(lacks_role_for_lookups(client)).await {
+        renewal.warning = wants_newest
+            .then(|| format!("the image {name} may not be the newest: its renewal needs the role deploy"));
+        return Ok(renewal);
+    }
     // A client that repeats its spec asks no registry, unless a node has another image.
     let copy = other_copy(client, &name, running).await;
-    let wants_newest = take == Take::Newest || offers;
     if !wants_newest && (take == Take::Running || copy.is_none()) {
         renewal.warning = copy
             .filter(|_| running != Some(sent.as_str()))
@@ -94,7 +102,7 @@ pub async fn renew<E: CallError>(
         return Ok(renewal);
     }
     let found = match ask(client, question(Some(login_stack(new)), &name, auth, running)).await {
-        // The leader judges the name and the user. One who may only restart a service keeps its image.
+        // The leader judges the name and the user.
         Err(status) if matches!(status.code(), Code::InvalidArgument | Code::PermissionDenied) => {
             renewal.warning = Some(format!(
                 "the image {name} may not be the newest: {}",
