@@ -367,6 +367,7 @@ const FIRST_CONTAINER: &[(&str, &str)] = &[
     ("clients/cli/src/command/compose/config.rs", ""),
     ("clients/cli/src/command/compose/containers.rs", ""),
     ("clients/cli/src/command/compose/one_off.rs", ""),
+    ("clients/client/src/images/kept.rs", "container.image"),
     ("clients/client/src/images/renewal.rs", ""),
     ("manager/server/src/rpc/control/image_pins.rs", "container.image"),
     ("manager/core/src/admit/pin.rs", "container.image"),
