@@ -20,7 +20,7 @@ use crate::container_labels::{
     HOSTNAME_LABEL, IMAGE_ID_LABEL, IMAGE_LABEL, NAME_LABEL, SERVICE_LABEL, TASK_LABEL, shown_id, without_own,
 };
 use crate::exposed_ports::add_exposed;
-use crate::tasks::{Described, container_config};
+use crate::tasks::{Described, Identity, container_config};
 
 /// The state of a container, in the words of Docker.
 pub(crate) fn state_word(phase: Phase) -> &'static str {
@@ -365,6 +365,7 @@ impl HostContainers {
         }
         let facts = self.tasks.facts();
         let volumes = container_config::volumes_of(of, image, &facts).unwrap_or_default();
+        let is_of_swarm = matches!(of.identity, Identity::Task(_)) && of.spec.life() == Life::Swarm;
         let volumes = volumes.into_iter().map(|volume| {
             let record = volume.record;
             let own = of
@@ -379,9 +380,8 @@ impl HostContainers {
             let read_only = own.is_some_and(|m| m.read_only);
             w::MountPoint {
                 kind: "volume".into(),
-                // Docker shows the label for SELinux that lets containers share a volume.
-                mode: if is_named && is_local && !read_only {
-                    "z"
+                mode: if is_local {
+                    local_volume_mode(is_of_swarm, is_named, read_only)
                 } else {
                     ""
                 }
@@ -527,4 +527,35 @@ fn ports(entry: &Entry, image: Option<&Image>) -> Vec<proto::types::PortSpec> {
     let config = entry.config();
     add_exposed(image, &config.exposed_ports, &mut ports);
     ports
+}
+
+/// Docker shows `z`, the label for SELinux that lets containers share a volume, unless the mount has a mode such as `:ro`.
+/// The mounts of Swarm have no mode.
+const fn local_volume_mode(is_of_swarm: bool, is_named: bool, read_only: bool) -> &'static str {
+    if is_named && (is_of_swarm || !read_only) {
+        "z"
+    } else {
+        ""
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::local_volume_mode;
+
+    #[test]
+    fn a_read_only_volume_has_the_shared_label_only_in_swarm() {
+        for (name, is_of_swarm, is_named, read_only, mode) in [
+            ("read-only in Swarm", true, true, true, "z"),
+            ("read-only elsewhere", false, true, true, ""),
+            ("writable", false, true, false, "z"),
+            ("declared by the image", true, false, false, ""),
+        ] {
+            assert_eq!(
+                local_volume_mode(is_of_swarm, is_named, read_only),
+                mode,
+                "{name}"
+            );
+        }
+    }
 }
