@@ -18,7 +18,8 @@ pub(crate) struct Dockerd {
 }
 
 impl Dockerd {
-    pub(crate) fn start(site: &Site, number: u8) -> io::Result<Self> {
+    /// Each address pool is a range with the prefix length of its subnets. Without pools, dockerd uses its defaults.
+    pub(crate) fn start(site: &Site, number: u8, pools: &[(&str, u8)]) -> io::Result<Self> {
         let host = site.hosts.host(number);
         let (config, log) = (host.dir().join("daemon.json"), host.dir().join("daemon.log"));
         let settings = json!({
@@ -29,17 +30,11 @@ impl Dockerd {
             "exec-opts": ["native.cgroupdriver=cgroupfs"],
             "default-cgroupns-mode": "private",
             "storage-driver": "overlay2",
-            // They begin as the default pools do, but leave out the subnet that drawn projects name.
-            "default-address-pools": [
-                {"base": "172.17.0.0/16", "size": 16},
-                {"base": "172.18.0.0/15", "size": 16},
-                {"base": "172.20.0.0/14", "size": 20},
-            ],
             "iptables": false,
             "ip6tables": false,
             "log-level": "warn",
         });
-        fs::write(&config, settings.to_string())?;
+        fs::write(&config, with_pools(settings, pools).to_string())?;
         let mut command = site.command(host, "env");
         command
             .args(["--chdir", "/", "unshare", "--mount", "--uts", "sh", "-c", START])
@@ -76,5 +71,30 @@ impl Drop for Dockerd {
         // The site then removes containerd and the containers.
         let _ = self.daemon.kill();
         let _ = self.daemon.wait();
+    }
+}
+
+/// `GET /info` shows configured pools, so a comparison of that answer needs a dockerd without them.
+fn with_pools(mut settings: Value, pools: &[(&str, u8)]) -> Value {
+    if !pools.is_empty() {
+        let pools = pools
+            .iter()
+            .map(|(base, size)| json!({"base": base, "size": size}));
+        settings["default-address-pools"] = pools.collect();
+    }
+    settings
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{json, with_pools};
+
+    #[test]
+    fn dockerd_gets_address_pools_only_on_request() {
+        assert_eq!(with_pools(json!({}), &[]), json!({}));
+        assert_eq!(
+            with_pools(json!({}), &[("172.20.0.0/14", 20)]),
+            json!({"default-address-pools": [{"base": "172.20.0.0/14", "size": 20}]})
+        );
     }
 }

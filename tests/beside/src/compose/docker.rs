@@ -15,6 +15,13 @@ use crate::observation::{FATE, NEW, Observation};
 use crate::record::{Answer, failure};
 use crate::site::{COMMAND_LIMIT, POLL_INTERVAL, Site, succeeded};
 
+/// These pools begin as the default pools do, but leave out the subnet that drawn projects name.
+const ADDRESS_POOLS: [(&str, u8); 3] = [
+    ("172.17.0.0/16", 16),
+    ("172.18.0.0/15", 16),
+    ("172.20.0.0/14", 20),
+];
+
 pub(super) struct Docker {
     _daemon: Dockerd,
     compose: PathBuf,
@@ -30,7 +37,7 @@ impl Docker {
             "docker-compose version",
             site.run(host, compose, "version --short")?,
         )?;
-        let daemon = Dockerd::start(&site, 1)?;
+        let daemon = Dockerd::start(&site, 1, &ADDRESS_POOLS)?;
         let docker = Self {
             versions: format!("Compose {}, dockerd {}", version.trim(), daemon.version),
             _daemon: daemon,

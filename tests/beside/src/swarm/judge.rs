@@ -43,7 +43,10 @@ impl Judge for Swarm {
         })?;
         let mut site = Site::new(&folder.join("dockerd"), 2)?;
         site.add_programs(folder);
-        let daemons = [Dockerd::start(&site, MANAGER)?, Dockerd::start(&site, WORKER)?];
+        let daemons = [
+            Dockerd::start(&site, MANAGER, &[])?,
+            Dockerd::start(&site, WORKER, &[])?,
+        ];
         let mut player = ApiPlayer::new(&site, COMMAND_LIMIT);
         let address = |host| format!("{}:2377", site.hosts.host(host).address());
         player.need(
