@@ -128,6 +128,9 @@ impl<'a> MiddlewareWalk<'a> {
                 "the middleware {reference:.80} is unknown, and may be a login: name the file that defines it with --traefik-config"
             );
             let fits = check_name("login", &name).is_ok() && self.is_request_unchanged();
+            if fits {
+                self.warn_of_real_scheme(list);
+            }
             self.unknown.push((list.remark(why), fits.then_some(name)));
         }
         Ok(())
@@ -310,6 +313,12 @@ impl<'a> MiddlewareWalk<'a> {
                 "leads to another stack: the route stays closed until a service there defines the login {name}. If the conversion of that stack does not, give the service `logins: {{{name}: {{forward: '{address}', headers: [{headers}]}}}}` with its own name in the URL. For a container_name of these files, add --compose"
             ));
         }
+        self.warn_of_real_scheme(url);
+        self.set_login(auth, url)
+    }
+
+    /// A route sets its headers after the login, whatever the order of the middlewares was.
+    fn warn_of_real_scheme(&mut self, login: &TraefikSetting) {
         let claims_https = self
             .found
             .route
@@ -317,9 +326,8 @@ impl<'a> MiddlewareWalk<'a> {
             .request_headers
             .contains_key("x-forwarded-proto");
         if claims_https && self.found.schemes != Schemes::Https {
-            self.note(url, "does not get the X-Forwarded-Proto of an earlier middleware, but the real scheme: if another proxy ends TLS, name it with `rswarm swarm update --trusted-proxies`");
+            self.note(login, "a login server does not get the X-Forwarded-Proto of an earlier middleware, but the real scheme: if another proxy ends TLS, name it with `rswarm swarm update --trusted-proxies`");
         }
-        self.set_login(auth, url)
     }
 
     fn allow(&mut self, subnets: &TraefikSetting) -> Result<(), Remark> {

@@ -251,6 +251,8 @@ fn the_usual_forward_logins_are_converted() {
             {host: '*.a.test'}
         r.entrypoints=web; r.middlewares=n,m; n.headers.customRequestHeaders.X-Forwarded-Proto=https; m.forwardauth.address=http://app:81/
             {tls: 'off', auth: {forward: 'http://app:81/'}, headers: {request: {x-forwarded-proto: https}}} # --trusted-proxies
+        r.entrypoints=web; r.middlewares=n,m; n.headers.customRequestHeaders.X-Forwarded-Proto=https
+            {tls: 'off', auth: {use: m}, headers: {request: {x-forwarded-proto: https}}} # --trusted-proxies
         m.forwardauth.address=http://server:9000/a; m.forwardauth.authResponseHeaders=X-A,X-B
             {auth: {use: m}} # logins: {m: {forward: 'http://server:9000/a', headers: [X-A, X-B]}}
         m.forwardauth.address=http://app:81/; s.passHostHeader=false
