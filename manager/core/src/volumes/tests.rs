@@ -463,6 +463,28 @@ fn a_second_service_takes_no_home_away_unnoticed() {
 }
 
 #[test]
+fn a_scope_from_earlier_replicas_gets_a_warning_only_if_the_task_can_leave_its_files() {
+    let web = |replicas| service("web", replicas, &["data"]);
+    for (name, spec, wanted) in [
+        ("no replicas", on(web(0), "n1"), 0),
+        ("the same node", on(web(1), "n1"), 0),
+        ("another node", on(web(1), "n2"), 1),
+        ("any node", web(1), 1),
+    ] {
+        let mut sim = Sim::new(2);
+        sim.create(on(web(2), "n1"));
+        let updated = admit::update_service(&sim.state, "web", None, spec, sim.now);
+        let mut warnings = updated.unwrap().warnings;
+        warnings.retain(|text| text.contains("has the scope node, because"));
+        assert_eq!(warnings.len(), wanted, "{name}: {warnings:?}");
+        assert!(
+            warnings.iter().all(|text| text.contains("its earlier use")),
+            "{name}"
+        );
+    }
+}
+
+#[test]
 fn a_new_service_waits_while_a_removed_one_runs_on_for_its_dependents() {
     let mut sim = Sim::new(1);
     sim.create(service("db", 1, &["data"]));

@@ -87,10 +87,10 @@ fn check_size(
 /// A warning if a service that expects one folder writes to a volume that has no home, although nobody asked for that.
 fn homeless(state: &State, name: &str) -> Option<String> {
     let users: Vec<&Arc<Service>> = volumes::services_with(state, name).collect();
-    let has_home = state.volume(name).map_or_else(
-        || survey::can_share_a_node(state, name, &users),
-        |known| known.scope == VolumeScope::Cluster,
-    );
+    let can_share = || survey::can_share_a_node(state, name, &users);
+    let has_home = state
+        .volume(name)
+        .map_or_else(can_share, |known| known.scope == VolumeScope::Cluster);
     if has_home || state.level() < Level::HOMES || state.nodes_that_mount(name).next().is_some() {
         return None;
     }
@@ -98,13 +98,29 @@ fn homeless(state: &State, name: &str) -> Option<String> {
         volumes::shared_by(s)
             .any(|(own, v)| own == name && v.scope.is_none() && volumes::is_written(&s.spec.task, v))
     };
-    let alone = users
+    let mut writers = users
         .iter()
-        .find(|s| (survey::has_one_task(s) || survey::replicas_share_volumes(s)) && writes(s))?;
+        .filter(|s| (survey::has_one_task(s) || survey::replicas_share_volumes(s)) && writes(s));
+    let (alone, reason) = if can_share() {
+        (
+            writers.find(|s| !stays_on_one_node(state, s))?,
+            "it keeps the scope of its earlier use",
+        )
+    } else {
+        (writers.next()?, "not all of its tasks can run on one node")
+    };
     Some(format!(
-        "volume {name} has the scope node, because not all of its tasks can run on one node: service {} may start on another node without its files. Set the scope cluster to keep it with them, or the scope node to accept this",
+        "volume {name} has the scope node, because {reason}: service {} may start on another node without its files. Set the scope cluster to keep it with them, or the scope node to accept this",
         alone.spec.name
     ))
+}
+
+/// Whether the constraints of a service allow at most one node, and none of its tasks was on another.
+fn stays_on_one_node(state: &State, service: &Service) -> bool {
+    let rules = &service.spec.task.placement.constraints;
+    let allowed = state.nodes().filter(|n| constraint::all_hold(n, rules));
+    let used = state.tasks_of_service(service.id).filter_map(|t| t.node);
+    !rules.is_empty() && BTreeSet::from_iter(allowed.map(|n| n.id).chain(used)).len() <= 1
 }
 
 fn has_many_tasks(spec: &ServiceSpec) -> bool {
