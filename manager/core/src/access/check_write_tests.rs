@@ -837,6 +837,11 @@ fn the_renewal_of_an_image_refuses_no_token_and_begins_only_within_the_policy() 
         ("deploy:shop", true, true),
         ("deploy:shop", false, false),
     ] {
+        let mut shop = stack("shop");
+        shop.services = vec![sim.stored_spec("shop_web")];
+        shop.services[0].renews_image = sent;
+        let warnings = confine_stack(&sim.state, &rights(grants), &mut shop).unwrap();
+        assert_eq!(warnings.len(), usize::from(sent != wanted), "{row:?}");
         let said = sim.update_as(grants, "shop_web", |s| s.renews_image = sent);
         assert_eq!(said, "", "{row:?}");
         assert_eq!(sim.stored_spec("shop_web").renews_image, wanted, "{row:?}");

@@ -26,7 +26,7 @@ use crate::state::{Kind, State, stack_of_service};
 /// admission, so that the same file gives the same spec again.
 ///
 /// The tasks stay off managers, and nodes check that the volumes belong to the stack. A new or changed service gets the user
-/// namespace that the policy demands.
+/// namespace that the policy demands. Returns a warning if the service does not get the renewal of its image.
 ///
 /// # Errors
 /// [`Refusal`] if `allow_from` gets the name of a service that the user cannot see, or if the spec removes a demanded namespace.
@@ -35,7 +35,7 @@ pub fn confine(
     rights: &Rights,
     stack: Option<&str>,
     spec: &mut ServiceSpec,
-) -> Result<(), Refusal> {
+) -> Result<Option<String>, Refusal> {
     let stored = service_named(state, &spec.name);
     let label = spec.labels.get(STACK_LABEL).cloned();
     let stack = stack
@@ -56,14 +56,9 @@ pub fn confine(
     {
         name_owners(&Neighbourhood::new(state, state, stack), spec, Some(&stored.spec));
     }
-    // An administrator's restart must not bring the user's image into a service that has more than the policy allows.
-    if spec.renews_image
-        && is_confined(state, rights, stack)
-        && let Some(stored) = stored.filter(|stored| !stored.spec.renews_image)
-    {
-        let around = Neighbourhood::new(state, state, stack);
-        spec.renews_image = of_service(&around, &stored.spec).is_empty();
-    }
+    let warning = stored
+        .filter(|_| is_confined(state, rights, stack))
+        .and_then(|stored| withhold_renewal(state, stack, &stored.spec, spec));
     // A restart or scaling must stay one.
     let is_same = stored.is_some_and(|stored| is_same_for_policy(&stored.spec, spec));
     if !is_same
@@ -78,7 +73,7 @@ pub fn confine(
         spec.task.own_users = true;
     }
     if !is_confined(state, rights, stack) || !rights.has(Role::Deploy, stack) || is_same {
-        return Ok(());
+        return Ok(warning);
     }
     let around = Neighbourhood::new(state, state, stack);
     check_callers(
@@ -89,7 +84,26 @@ pub fn confine(
     )?;
     name_owners(&around, spec, None);
     keep_off_managers(&around, spec, None);
-    Ok(())
+    Ok(warning)
+}
+
+/// Keeps the renewal of the image off while the `stored` spec exceeds the policy, and returns a warning then.
+/// Otherwise an administrator's restart would bring the user's image into that service.
+fn withhold_renewal(
+    state: &State,
+    stack: Option<&str>,
+    stored: &ServiceSpec,
+    spec: &mut ServiceSpec,
+) -> Option<String> {
+    let begins = spec.renews_image && !stored.renews_image;
+    if !begins || of_service(&Neighbourhood::new(state, state, stack), stored).is_empty() {
+        return None;
+    }
+    spec.renews_image = false;
+    Some(format!(
+        "service {}: a forced update will keep its image, because the service exceeded its policy before this command. Repeat the command as an administrator, or once the service is within the policy",
+        spec.name
+    ))
 }
 
 /// As [`confine`], for a whole deploy. It also writes the rights of that deploy into the source.
@@ -99,13 +113,14 @@ pub fn confine(
 ///
 /// # Errors
 /// As for [`confine`].
-pub fn confine_stack(state: &State, rights: &Rights, stack: &mut StackSpec) -> Result<(), Refusal> {
+pub fn confine_stack(state: &State, rights: &Rights, stack: &mut StackSpec) -> Result<Vec<String>, Refusal> {
     let name = Some(stack.namespace.as_str());
     let known = state.stack(&stack.namespace).and_then(|record| record.source());
     let was_confined = known
         .zip(stack.source.as_ref())
         .is_some_and(|(old, new)| old.is_confined && !old.is_too_large && old.files == new.files);
     let has_policy = is_confined(state, rights, name);
+    let mut warnings = Vec::new();
     for spec in &mut stack.services {
         spec.is_confined = false;
         drop_shared_names(state, name, spec);
@@ -123,7 +138,7 @@ pub fn confine_stack(state: &State, rights: &Rights, stack: &mut StackSpec) -> R
             });
         spec.task.own_users |= !is_kept && own_users::are_demanded(state, name);
         if has_policy {
-            confine(state, rights, name, spec)?;
+            warnings.extend(confine(state, rights, name, spec)?);
         } else if let Some(stored) = service_named(state, &spec.name) {
             let around = Neighbourhood::new(state, state, name);
             name_owners(&around, spec, Some(&stored.spec));
@@ -137,7 +152,7 @@ pub fn confine_stack(state: &State, rights: &Rights, stack: &mut StackSpec) -> R
         source.is_confined = is_stored && (has_policy || was_confined);
         source.trusted_owner = source.trusted_owner.filter(|_| is_stored && rights.is_admin());
     }
-    Ok(())
+    Ok(warnings)
 }
 
 /// Docker's clients copy the platforms from the image. These are no choice of a manager, unless they exclude the workers.

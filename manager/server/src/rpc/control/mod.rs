@@ -295,10 +295,10 @@ impl Control for ControlRpc {
                         let mut spec = spec.clone();
                         let kept = admit::older_client::complete_update(state, client, reference, &mut spec)?;
                         let warning = pinning.and_then(|p| p.apply(state, &mut spec));
-                        access::confine(state, &rights, None, &mut spec)?;
+                        let withheld = access::confine(state, &rights, None, &mut spec)?;
                         let admitted = admit::update_service(state, reference, version, spec, now)
                             .map(|made| admit::keep_named_copies(state, &rights, made));
-                        image_pins::with_warnings(admitted, warning.into_iter().chain(kept))
+                        image_pins::with_warnings(admitted, warning.into_iter().chain(kept).chain(withheld))
                     };
                     let admitted = update(spec, pinning.as_ref())?;
                     match &renewed {

@@ -31,7 +31,7 @@ pub(super) async fn file(
             version: super::expected(request.version),
             data: request.data.as_deref(),
             rights: &rights,
-            confine: &|spec| access::confine(state, &rights, None, spec),
+            confine: &|spec| access::confine(state, &rights, None, spec).map(drop),
         };
         admit::replace_file(state, &replacement, now, ids)
     });

@@ -169,7 +169,7 @@ impl ControlRpc {
                 warnings.extend(pinning.apply(state, spec).filter(|_| !is_built));
             }
             warnings.extend(transients::deploy_warnings(state, &wanted));
-            access::confine_stack(state, &rights, &mut wanted)?;
+            warnings.extend(access::confine_stack(state, &rights, &mut wanted)?);
             if takes_steps && admit::steps::are_needed(state, &wanted) {
                 let whole = deploy(state, wanted.clone(), request.prune, now, ids);
                 let whole = image_pins::with_warnings(whole, warnings)?;
