@@ -10,7 +10,7 @@ use crate::checks::commits;
 use crate::cluster::text;
 use crate::repository;
 use crate::violation::{Check, Outcome};
-use crate::workloads::{BLOG, GIT_SERVER, Workload};
+use crate::workloads::{BLOG, GIT_SERVER, IMAGE, Workload};
 use crate::world::deployed;
 
 /// In this time, the leader polls several times.
@@ -76,7 +76,7 @@ pub(crate) const STEPS: &[Action] = &[
     },
     Action {
         name: "follow-transient",
-        variants: &["deleted", "purged", "expired"],
+        variants: &["deleted", "purged", "expired", "built"],
         harm: Harm::None,
         needs: "stack unfollow --purge",
         run: transient,
@@ -297,9 +297,14 @@ fn transient(turn: &Turn) -> Outcome {
             file.display()
         )
     };
-    turn.insist(&match turn.variant {
-        "expired" => deploy("1h"),
-        _ => format!("rswarm stack follow -d --interval 1s --branches 'try/*' http://{GIT_SERVER}/{parent}/.git {parent}"),
+    if turn.variant == "built" {
+        build_transient(turn, &parent, &stack)?;
+    }
+    let expires = matches!(turn.variant, "expired" | "built");
+    turn.insist(&if expires {
+        deploy("1h")
+    } else {
+        format!("rswarm stack follow -d --interval 1s --branches 'try/*' http://{GIT_SERVER}/{parent}/.git {parent}")
     })?;
     turn.wait_until(|| {
         let tasks = turn.world.cluster.ask(
@@ -309,13 +314,13 @@ fn transient(turn: &Turn) -> Outcome {
         if tasks.out.contains("Running") {
             return Ok(());
         }
-        if turn.variant != "expired" && turn.round.may_lose_tasks() {
+        if !expires && turn.round.may_lose_tasks() {
             turn.attempt(&format!("rswarm follow poll -d {parent}"))?;
         }
         Err(Check::SuccessHasItsEffect.broken("transient-does-not-run", "brief", tasks.all()))
     })?;
     match turn.variant {
-        "expired" => drop(turn.insist(&deploy("10s"))?),
+        "expired" | "built" => drop(turn.insist(&deploy("10s"))?),
         "deleted" => drop(in_repository("git branch -qD try/a")?),
         _ => {}
     }
@@ -329,6 +334,19 @@ fn transient(turn: &Turn) -> Outcome {
         }
         is_unlisted(turn, &parent)
     })
+}
+
+/// Claims the name of a stack with a build, which must not set the tag in `image:`.
+fn build_transient(turn: &Turn, parent: &str, stack: &str) -> Outcome {
+    let project = format!("services: {{web: {{build: ., image: \"{IMAGE}:{parent}\"}}}}");
+    let files =
+        format!("echo '{project}' >compose.yaml && printf 'FROM {IMAGE}:1\\nENV MADE={parent}' >Dockerfile");
+    let build = format!("rswarm compose -p {stack} build --expires 1h --parent {parent}");
+    let check = format!("rswarm image ls | grep {stack}-web- && ! rswarm image inspect {IMAGE}:{parent}");
+    turn.insist(&format!(
+        "mkdir -p {stack} && cd {stack} && {files} && {build} && {check}"
+    ))
+    .map(drop)
 }
 
 /// No list has an object whose name begins so.
