@@ -17,6 +17,13 @@ services:
     deploy: {update_config: {monitor: 1ms}}
 ";
 const DOCKERFILE: &str = "FROM web:v1\nCOPY page /www/\n";
+const JOB: &str = "apiVersion: batch/v1
+kind: Job
+metadata: {name: ttl-SECONDS}
+spec:
+  ttlSecondsAfterFinished: SECONDS
+  template: {spec: {restartPolicy: Never, containers: [{name: dump, image: 'web:v1', command: [sh, -c, 'exit 0']}]}}
+";
 
 /// Repeats a request to the first host until its answer has this part. The last argument is the URL, with `HOST` for the address.
 fn answers(bed: &Bed, arguments: &str, part: &str) -> Outcome {
@@ -58,6 +65,29 @@ fn no_service_loses_its_restarts_in_silence(bed: &Bed, git: &HttpRepository) -> 
         equal(&file, bed.ok(1, inspect)?.trim(), condition)?;
     }
     bed.ok(1, "stack rm plain").map(drop)
+}
+
+fn a_commit_repeats_only_the_job_that_has_expired(bed: &Bed, git: &HttpRepository) -> Outcome {
+    let push = |times: &[&str]| {
+        let jobs = Vec::from_iter(times.iter().map(|seconds| JOB.replace("SECONDS", seconds)));
+        git.push(&[("dumps/jobs.yaml", &jobs.join("---\n"))])
+    };
+    let tasks = |seconds: u32| bed.ok(1, &format!("service ps -q dumps_ttl-{seconds}"));
+    push(&["0", "3600"])?;
+    let url = git.url("shop");
+    bed.ok(
+        1,
+        &format!("stack follow --interval 168h -f jobs.yaml '{url}#main:dumps' dumps"),
+    )?;
+    let (expired, kept) = (tasks(0)?, tasks(3600)?);
+    // A commit that changes no spec deploys nothing.
+    push(&["0", "3600", "7200"])?;
+    bed.ok(1, "follow poll dumps")?;
+    until("the expired job has a new task", PATIENCE, || {
+        Ok(is(tasks(0)?.lines().any(|id| !expired.contains(id)), true))
+    })?;
+    equal("the tasks of the other job", tasks(3600)?, kept)?;
+    bed.ok(1, "stack rm dumps").map(drop)
 }
 
 pub(crate) fn a_stack_follows_its_repository(bed: &Bed) -> Outcome {
@@ -135,6 +165,7 @@ pub(crate) fn a_stack_follows_its_repository(bed: &Bed) -> Outcome {
     contains(&bed.ok(1, "service inspect shop_web")?, "node.id==")?;
     bed.ok(1, "stack unfollow shop")?;
     no_service_loses_its_restarts_in_silence(bed, &git)?;
+    a_commit_repeats_only_the_job_that_has_expired(bed, &git)?;
     let checkouts = bed.host(1).data().join("checkouts");
     until("no checkout is left", PATIENCE, || {
         Ok(is(fs::read_dir(&checkouts)?.count(), 0))
