@@ -570,16 +570,9 @@ pub fn switch_with_copies(
         if !named.contains(&old.id) && !is_dependent {
             continue;
         }
-        let rests = !state.tasks_of_service(old.id).any(|task| task.is_live());
-        let starts = new.spec_version != old.spec_version || (new != old && rests);
+        let starts = starts_all_tasks(state, old, new);
         let mounts = compare(state, old, project);
-        // A new revision would give the spec of a waiting rollout to all replicas.
-        let waits = new.rollout_waits() && !only_restarts(new);
-        if starts
-            && !waits
-            && is_at_origin(state, old, project)
-            && mounts.values().any(CopiedMount::needs_version)
-        {
+        if may_renew(state, old, new, project) && mounts.values().any(CopiedMount::needs_version) {
             renew(scratch, old, &mounts, now, ids)?;
         }
         if let Some(new) = scratch
@@ -594,6 +587,83 @@ pub fn switch_with_copies(
         .warnings
         .extend(crate::state::returning_files::warnings(state, &admitted.txn));
     Ok(admitted)
+}
+
+/// Whether no task of a service goes on running after its change from `old` to `new`.
+fn starts_all_tasks(state: &State, old: &Service, new: &Service) -> bool {
+    let rests = !state.tasks_of_service(old.id).any(|task| task.is_live());
+    new.spec_version != old.spec_version || (new != old && rests)
+}
+
+/// Whether the start that changes a service from `old` to `new` takes its copies from `project`.
+fn may_renew(state: &State, old: &Service, new: &Service, project: &StackSpec) -> bool {
+    // A new revision would give the spec of a waiting rollout to all replicas.
+    let waits = new.rollout_waits() && !only_restarts(new);
+    starts_all_tasks(state, old, new) && !waits && is_at_origin(state, old, project)
+}
+
+/// The files of a deploy, with the stored specs of the services that it only starts (`--no-recreate`); absent: there are none.
+pub(super) fn only_started(state: &State, stack: &StackSpec) -> Option<StackSpec> {
+    let starts = stack.starts.as_ref()?;
+    let source = stack.source.clone().filter(|own| has_folder(own))?;
+    let all = state.stack_objects(&stack.namespace).filter_map(Service::of);
+    let chosen =
+        all.filter(|own| starts.kept.contains(&own.spec.name) && starts.started.contains(&own.spec.name));
+    let services = Vec::from_iter(chosen.map(|own| (*own.spec).clone()));
+    (!services.is_empty()).then(|| StackSpec {
+        namespace: stack.namespace.clone(),
+        source: Some(source),
+        services,
+        secrets: stack.secrets.clone(),
+        configs: stack.configs.clone(),
+        ..StackSpec::default()
+    })
+}
+
+/// Renews the copies of the services from [`only_started`], as a switch does. Returns warnings about the copies that stay.
+pub(super) fn renew_started(
+    state: &State,
+    scratch: &mut Scratch,
+    project: &StackSpec,
+    now: Timestamp,
+    ids: &mut dyn IdSource,
+) -> Result<Vec<String>, Refusal> {
+    let mut warnings = Vec::new();
+    let is_started = |name: &str| project.services.iter().any(|spec| spec.name == name);
+    for old in state.services().filter(|old| is_started(&old.spec.name)) {
+        let Some(new) = scratch.service(old.id).filter(|new| *new != old) else {
+            continue;
+        };
+        let renews = may_renew(state, old, new, project);
+        let mut mounts = compare(state, old, project);
+        // The stored spec has no owner or mode for a new file, and half of a rename would leave a folder without the file.
+        for ((_, source, _), mount) in &mut mounts {
+            if !has_same_paths(project, source, mount) {
+                mount.on_disk.clear();
+            }
+        }
+        if renews && mounts.values().any(CopiedMount::needs_version) {
+            renew(scratch, old, &mounts, now, ids)?;
+        }
+        let staying = listed(&mounts, |mount| {
+            mount.on_disk.is_empty() || (!renews && mount.is_outdated())
+        });
+        warnings.extend(staying.map(|paths| format!(
+            "service {} may have an earlier copy of {paths}: run `rswarm up` without --no-recreate in the project's folder",
+            old.spec.name
+        )));
+    }
+    Ok(warnings)
+}
+
+/// Whether `project` has all deployed files of the mount of `source`, and no further one there.
+fn has_same_paths(project: &StackSpec, source: &Path, mount: &CopiedMount<'_>) -> bool {
+    let known = BTreeSet::from_iter(mount.on_disk.values().filter_map(|(_, content)| content.path()));
+    let secrets = project.secrets.iter().map(CopyContent::Secret);
+    let files = secrets.chain(project.configs.iter().map(CopyContent::Config));
+    let mut paths = files.filter_map(CopyContent::path);
+    mount.on_disk.len() == mount.deployed.len()
+        && paths.all(|path| known.contains(path) || !Path::new(path).starts_with(source))
 }
 
 /// Stores the changed files, and gives them to the next tasks of a service. `old` is the service before the switch.
@@ -770,6 +840,40 @@ mod tests {
                 runs.then_some(first),
                 "{image} {source}"
             );
+        }
+    }
+
+    #[test]
+    fn a_deploy_that_only_starts_a_service_renews_its_copies_or_warns() {
+        for row @ (switch, folder, files, content, warns) in [
+            (Switch::Stop, "/st", "a=3 b=2", "32", false),
+            (Switch::Stop, "/st", "a=1 b=2", "12", false),
+            (Switch::Stop, "/st", "a=3 b=2 c=4", "12", true),
+            (Switch::Stop, "/st", "a=3", "12", true),
+            (Switch::Stop, "/clone", "a=3 b=2", "12", true),
+            (Switch::Start, "/st", "a=3 b=2", "12", false),
+        ] {
+            let (mut sim, names) = (Sim::new(2), ["web".to_owned()]);
+            sim.write_at(Level::NAMED_COPIES);
+            deploy(&mut sim, on_node("/st", "v1", "a=1 b=2", Some(0)));
+            let made = crate::admit::switch::switch_services(&sim.state, &names, switch, sim.now);
+            sim.admit(made);
+            sim.run(30);
+            let mut sent = on_node(folder, "v1", files, Some(0));
+            sent.services.clear();
+            let starts = sent.starts.get_or_insert_default();
+            (starts.kept, starts.started) = (names.to_vec(), names.to_vec());
+            let made = deploy_stack(&sim.state, sent, false, sim.now, &mut sim.ids);
+            let said = sim.admit(made).warnings.concat();
+            sim.run(30);
+            assert_eq!(stored(&sim), content.as_bytes(), "{row:?}");
+            assert_eq!(said.contains("earlier copy of ./conf"), warns, "{row:?}");
+            assert_eq!(
+                sim.running()[0].files_from.is_some(),
+                switch == Switch::Stop,
+                "{row:?}"
+            );
+            assert!(renewal(&sim).unwrap().taken_back.is_empty(), "{row:?}");
         }
     }
 

@@ -404,6 +404,7 @@ impl<'a> StackUpdate<'a> {
         }
         claim_names(self.state, &mut stack)?;
         let supplied = super::copied_files::keep_for_run(self.state, &mut stack);
+        let only_started = super::copied_files::only_started(self.state, &stack);
         let external: BTreeSet<Key> = (external_names(&stack))
             .filter_map(|(kind, name)| self.state.named(kind, name))
             .collect();
@@ -528,6 +529,11 @@ impl<'a> StackUpdate<'a> {
         }
         if self.state.level() >= Level::PROJECTS && stack.phase != DeployPhase::Hooks {
             self.prune_objects(&namespace, &external, &goes);
+        }
+        if let Some(project) = &only_started {
+            let staying =
+                super::copied_files::renew_started(self.state, &mut self.scratch, project, now, ids)?;
+            self.warnings.extend(staying);
         }
         if self.state.level() >= Level::SOURCES && !keeps_source {
             self.warnings
