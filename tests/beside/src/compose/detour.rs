@@ -4,8 +4,9 @@ use std::{fs, io};
 
 use serde_json::Value;
 
-use super::life::{Record, Step, services};
+use super::life::{Record, Step, first_key, services};
 use crate::entrances::{Delivery, DeployForm, Detour, Entrances, Passage};
+use crate::observation::{FATE, RESTARTED};
 use crate::site::Site;
 
 /// The flags of `up` that both ways have, or do not need.
@@ -33,17 +34,19 @@ pub(super) fn record_for(detour: Option<Detour>, mut record: Record) -> Record {
     record
 }
 
-/// `fails` tells whether the step has failed in Compose.
+/// `index` is the position of the step in the record.
 pub(super) fn passage(
     entrances: &Entrances,
     detour: Detour,
     step: &Step,
-    fails: bool,
+    record: &Record,
+    index: usize,
 ) -> io::Result<Passage> {
     let Step::Command { compose, .. } = step else {
         return Ok(Passage::Usual);
     };
     let line = step.line();
+    let fails = record.answers[index].failure.is_some();
     match line.verb {
         "exec" => return Ok(Passage::Usual),
         "down" if !line.flags.contains(&"-v") => return Ok(Passage::Usual),
@@ -66,7 +69,9 @@ pub(super) fn passage(
     let mut choices = Vec::from_iter(line.flags.contains(&"--remove-orphans").then_some("prune"));
     choices.extend(line.flags.contains(&"--start-empty").then_some("start-empty"));
     if detour == Detour::Follow {
-        if binds.any(|mount| mount["read_only"] != true) {
+        if binds.any(|mount| mount["read_only"] != true)
+            || (choices.contains(&"prune") && leaves_out_profile(record, index, &project))
+        {
             return Ok(Passage::Missing);
         }
         let kept = options.chunks(2).filter(|pair| pair[0] != "-p");
@@ -77,7 +82,7 @@ pub(super) fn passage(
             .map(|words| Passage::Through(Delivery::Follow(words)));
     }
     // The console does not wait for a failure. The merged file lacks the services of other profiles, so a prune would remove them.
-    if fails || choices.contains(&"prune") || needs_folder(&project) {
+    if fails || choices.contains(&"prune") || needs_folder(&project) || starts_ended(record, index) {
         return Ok(Passage::Missing);
     }
     for source in binds.filter_map(|mount| mount["source"].as_str()) {
@@ -100,6 +105,40 @@ pub(super) fn passage(
     })))
 }
 
+/// Whether a service has run whose profile is inactive in `project`. `--remove-orphans` keeps it, but `--prune` removes it.
+fn leaves_out_profile(record: &Record, index: usize, project: &Value) -> bool {
+    let files = record.life.files_after(index);
+    let earlier = &record.answers[..index];
+    files.values().flat_map(services).any(|(key, service)| {
+        service.get("profiles").is_some()
+            && project["services"].get(key).is_none()
+            && earlier
+                .iter()
+                .any(|answer| answer.seen.0.contains_key(first_key(key)))
+    })
+}
+
+/// Whether Compose starts an unchanged container that had ended. The form starts only new and changed services.
+fn starts_ended(record: &Record, index: usize) -> bool {
+    let [.., before, after] = &record.answers[..=index] else {
+        return false;
+    };
+    after.seen.0.keys().any(|subject| {
+        // A one-time process ends within its step.
+        let had_ended = before
+            .seen
+            .values(subject, "command")
+            .iter()
+            .all(|command| command.starts_with("once "));
+        had_ended
+            && after
+                .seen
+                .values(subject, FATE)
+                .iter()
+                .any(|fate| fate == RESTARTED)
+    })
+}
+
 fn needs_folder(project: &Value) -> bool {
     [("services", "build"), ("secrets", "file"), ("configs", "file")]
         .into_iter()
@@ -108,4 +147,53 @@ fn needs_folder(project: &Value) -> bool {
                 .as_object()
                 .is_some_and(|objects| objects.values().any(|object| object.get(key).is_some()))
         })
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn two_ups(services: &Value, before: &Value, after: &Value) -> Record {
+        let record = json!({
+            "judge": "",
+            "life": {
+                "files": {"compose.yaml": {"services": services}},
+                "steps": [{"compose": "up -d"}, {"compose": "up -d"}],
+            },
+            "answers": [{"failure": null, "seen": before}, {"failure": null, "seen": after}],
+        });
+        serde_json::from_value(record).expect("the record has all fields")
+    }
+
+    #[test]
+    fn a_prune_differs_only_for_an_inactive_service_that_has_run() {
+        let (tool, none) = (json!({"backup": {"profiles": ["tools"]}}), json!({}));
+        let ran = json!({"backup": {"fate": ["new"]}});
+        for (name, written, active, before, differs) in [
+            ("inactive", &tool, &none, &ran, true),
+            ("active", &tool, &tool, &ran, false),
+            ("never started", &tool, &none, &none, false),
+            ("orphan", &none, &none, &ran, false),
+        ] {
+            let (record, project) = (two_ups(written, before, &none), json!({"services": active}));
+            assert_eq!(leaves_out_profile(&record, 1, &project), differs, "{name}");
+        }
+    }
+
+    #[test]
+    fn the_form_lacks_only_the_start_of_an_unchanged_container_that_has_ended() {
+        for (name, commands, fate, lacks) in [
+            ("ended earlier", vec![], "restarted", true),
+            ("ended in the last step", vec!["once app 0"], "restarted", true),
+            ("changed", vec!["once app 0"], "new", false),
+            ("follows a dependency", vec!["serve app"], "restarted", false),
+        ] {
+            let before = json!({"app": {"command": commands}});
+            let record = two_ups(&json!({}), &before, &json!({"app": {"fate": [fate]}}));
+            assert_eq!(starts_ended(&record, 1), lacks, "{name}");
+            assert!(!starts_ended(&record, 0), "{name}");
+        }
+    }
 }

@@ -95,8 +95,7 @@ impl Replay<'_> {
         let Some((entrances, detour)) = self.entrances.as_ref().zip(self.candidate.detour) else {
             return self.player.take(step);
         };
-        let fails = self.record.answers[self.seen.len()].failure.is_some();
-        let passage = passage(entrances, detour, step, fails)?;
+        let passage = passage(entrances, detour, step, self.record, self.seen.len())?;
         if matches!(passage, Passage::Usual) {
             return self.player.take(step);
         }
