@@ -6,13 +6,13 @@ use model::Level;
 use model::object::{Availability, TaskStatus, UpdateState};
 use model::spec::DependencyCondition::{Completed, Healthy, Started};
 use model::spec::{
-    Dependency, DependencyCondition, FailureAction, NetworkSpec, Reading, RestartCondition, RestartPolicy,
-    ServiceSpec, StackSpec, Starts, UpdateOrder,
+    Dependency, DependencyCondition, FailureAction, Reading, RestartCondition, RestartPolicy, ServiceSpec,
+    StackSpec, Starts, UpdateOrder,
 };
 use model::task_state::TaskState;
 
-use super::tests::{Sim, joined, spec};
-use crate::admit::{Switch, create_network, deploy_stack, older_client, switch_services, switch_with_copies};
+use super::tests::{Sim, spec};
+use crate::admit::{Switch, deploy_stack, older_client, switch_services, switch_with_copies};
 use crate::txn::{Action, Txn};
 
 fn service(name: &str, image: &str) -> ServiceSpec {
@@ -484,43 +484,5 @@ fn a_container_that_was_never_healthy_keeps_its_files_at_a_reboot() {
         report(&mut sim, "web", reboot);
         sim.run(15);
         assert!(sim.tasks("web").iter().any(|t| t.files_from == Some(first)));
-    }
-}
-
-#[test]
-fn a_connect_during_an_update_keeps_a_ready_container_unless_the_update_may_roll_back() {
-    for (image, action, is_kept) in [
-        ("v2", FailureAction::Pause, true),
-        ("v2", FailureAction::Rollback, false),
-        ("unready", FailureAction::Pause, false),
-    ] {
-        let mut sim = Sim::new(1);
-        sim.write_at(Level::RECONNECTS);
-        for name in ["front", "wiki"] {
-            let network = NetworkSpec {
-                name: name.into(),
-                ..NetworkSpec::default()
-            };
-            let made = create_network(&sim.state, network, sim.now, &mut sim.ids);
-            sim.admit(made);
-        }
-        let mut web = service("web", "v1");
-        web.task.networks = vec![joined("front")];
-        (web.update.monitor, web.update.failure_action) = (Some(Duration::from_secs(50)), action);
-        sim.create(web);
-        sim.update(|s| s.task.container.image = image.into());
-        sim.run(10);
-        assert!(sim.web().is_between_specs());
-        let live_task = |sim: &Sim| {
-            let task = sim.tasks("web").into_iter().find(|t| t.is_live());
-            task.expect("a live task").clone()
-        };
-        let before = live_task(&sim);
-        sim.update(|s| s.task.networks.push(joined("wiki")));
-        sim.run(10);
-        let after = live_task(&sim);
-        assert_eq!(after.spec.networks.len(), 2, "{image}, {action:?}");
-        assert_eq!(after.id == before.id, is_kept, "{image}, {action:?}");
-        assert_eq!(sim.web().is_between_specs(), !is_kept, "{image}, {action:?}");
     }
 }

@@ -4,19 +4,16 @@ use std::sync::Arc;
 
 use model::Level;
 use model::object::{Service, Task};
-use model::spec::{FailureAction, Life, TaskSpec};
+use model::spec::{Life, TaskSpec};
 
-use super::kept_files::{has_same_container, only_restarts};
+use super::kept_files::only_restarts;
 use crate::allocate;
 use crate::state::{Scratch, State};
 
 /// Updates the tasks that differ from the present spec only in their networks. As in Compose, a deploy makes new containers instead.
 pub(super) fn hand_down(scratch: &mut Scratch, service: &Service) {
     let wanted = &service.spec.task;
-    if wanted.life() != Life::Compose
-        || scratch.level() < Level::RECONNECTS
-        || !keeps_containers(scratch, service)
-    {
+    if wanted.life() != Life::Compose || scratch.level() < Level::RECONNECTS || !only_restarts(service) {
         return;
     }
     let tasks = scratch.tasks_of_service(service.id);
@@ -35,20 +32,6 @@ pub(super) fn hand_down(scratch: &mut Scratch, service: &Service) {
             });
         }
     }
-}
-
-/// Whether the last change asks for no new containers, and no earlier update needs them.
-fn keeps_containers(state: &State, service: &Service) -> bool {
-    service.restart_version == Some(service.spec_version)
-        && (only_restarts(service) || is_update_settled(state, service))
-}
-
-/// Whether an incomplete update has nothing left to replace, to await or to roll back. A rollout watches only the tasks that it has
-/// made, so a change in place ends the watch.
-fn is_update_settled(state: &State, service: &Service) -> bool {
-    let mut live = state.tasks_of_service(service.id).filter(|t| t.is_live());
-    service.spec.update.failure_action != FailureAction::Rollback
-        && live.all(|t| t.is_ready() && has_same_container(&t.spec, &service.spec.task))
 }
 
 /// The first network must stay, because the host name and the ports of a container lead to its address there.
