@@ -607,8 +607,9 @@ pub(super) fn only_started(state: &State, stack: &StackSpec) -> Option<StackSpec
     let starts = stack.starts.as_ref()?;
     let source = stack.source.clone().filter(|own| has_folder(own))?;
     let all = state.stack_objects(&stack.namespace).filter_map(Service::of);
-    let chosen =
-        all.filter(|own| starts.kept.contains(&own.spec.name) && starts.started.contains(&own.spec.name));
+    let chosen = all
+        .filter(|own| source_of(state, own).is_none_or(has_folder))
+        .filter(|own| starts.kept.contains(&own.spec.name) && starts.started.contains(&own.spec.name));
     let services = Vec::from_iter(chosen.map(|own| (*own.spec).clone()));
     (!services.is_empty()).then(|| StackSpec {
         namespace: stack.namespace.clone(),
@@ -634,7 +635,9 @@ pub(super) fn renew_started(
         let Some(new) = scratch.service(old.id).filter(|new| *new != old) else {
             continue;
         };
-        let renews = may_renew(state, old, new, project);
+        // The deploy resumes a failed update. A new revision would make its spec the target of a rollback.
+        let is_updating = old.is_between_specs() && !only_restarts(old);
+        let renews = !is_updating && may_renew(state, old, new, project);
         let mut mounts = compare(state, old, project);
         // The stored spec has no owner or mode for a new file, and half of a rename would leave a folder without the file.
         for ((_, source, _), mount) in &mut mounts {
@@ -859,13 +862,7 @@ mod tests {
             let made = crate::admit::switch::switch_services(&sim.state, &names, switch, sim.now);
             sim.admit(made);
             sim.run(30);
-            let mut sent = on_node(folder, "v1", files, Some(0));
-            sent.services.clear();
-            let starts = sent.starts.get_or_insert_default();
-            (starts.kept, starts.started) = (names.to_vec(), names.to_vec());
-            let made = deploy_stack(&sim.state, sent, false, sim.now, &mut sim.ids);
-            let said = sim.admit(made).warnings.concat();
-            sim.run(30);
+            let said = only_start(&mut sim, on_node(folder, "v1", files, Some(0)));
             assert_eq!(stored(&sim), content.as_bytes(), "{row:?}");
             assert_eq!(said.contains("earlier copy of ./conf"), warns, "{row:?}");
             assert_eq!(
@@ -875,6 +872,32 @@ mod tests {
             );
             assert!(renewal(&sim).unwrap().taken_back.is_empty(), "{row:?}");
         }
+    }
+
+    #[test]
+    fn a_deploy_that_only_starts_a_failed_version_keeps_the_target_of_a_rollback() {
+        let mut sim = Sim::new(2);
+        sim.write_at(Level::NAMED_COPIES);
+        deploy(&mut sim, on_node("/st", "v1", "a=1", Some(0)));
+        let mut broken = on_node("/st", "broken", "a=1", Some(0));
+        broken.services[0].task.restart.condition = model::spec::RestartCondition::None;
+        deploy(&mut sim, broken);
+        assert!(sim.web().is_between_specs());
+        let said = only_start(&mut sim, on_node("/st", "broken", "a=2", Some(0)));
+        let previous = sim.web().previous_spec.clone().unwrap();
+        assert_eq!(previous.task.container.image, "v1");
+        assert!(said.contains("earlier copy of ./conf"), "{said}");
+    }
+
+    /// Deploys as `up --no-recreate` does, and returns the warnings.
+    fn only_start(sim: &mut Sim, mut sent: StackSpec) -> String {
+        let names = Vec::from_iter(sent.services.drain(..).map(|spec| spec.name));
+        let starts = sent.starts.get_or_insert_default();
+        (starts.kept, starts.started) = (names.clone(), names);
+        let made = deploy_stack(&sim.state, sent, false, sim.now, &mut sim.ids);
+        let said = sim.admit(made).warnings.concat();
+        sim.run(30);
+        said
     }
 
     fn on_node(folder: &str, image: &str, files: &str, trusted_owner: Option<u32>) -> StackSpec {
