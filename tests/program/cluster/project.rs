@@ -186,6 +186,8 @@ pub(crate) fn keeps_its_data(bed: &Bed) -> Outcome {
         "run --rm --network none -v old:/old web:v1 busybox touch /old/rows",
     )?;
     run("up", 1)?;
+    // It starts nothing, so that failure is not its result.
+    run("up --no-start", 0)?;
     bed.runs(1, "app_db", 1)?;
     bed.ok(1, "exec app_db.1 busybox cp /old/rows /db/rows")?;
 

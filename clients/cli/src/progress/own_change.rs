@@ -14,12 +14,12 @@ const SUCCESS_LAG: Duration = Duration::from_secs(7);
 /// The same for a failure. The leader may have more patience than the command.
 const FAILURE_LAG: Duration = Duration::from_secs(1);
 
-/// Runs `services`, the wait for the services of a revision, and returns the exit code for that revision. With `until_started`, the
-/// command leaves while the deploy runs.
+/// Runs `services`, the wait for the services of a revision, and returns the exit code for that revision. With `leaves_early`, the
+/// command does not wait for the deploy to end, as with `up -d` and `create`.
 pub(crate) async fn of_revision(
     client: &Client,
     (stack, revision): (&str, u64),
-    until_started: bool,
+    leaves_early: bool,
     services: impl Future<Output = Result<u8, Fail>>,
 ) -> Result<u8, Fail> {
     // A rollback is followed to its end, so that the command can show its cause.
@@ -45,20 +45,20 @@ pub(crate) async fn of_revision(
         return Ok(code);
     }
     let is_enough =
-        |r: &DeployRecord| until_started || (r.result == DeployResult::Paused && r.blamed.is_none());
+        |r: &DeployRecord| leaves_early || (r.result == DeployResult::Paused && r.blamed.is_none());
     let record = tokio::select! {
         record = wait_for_result(client, stack, revision, SUCCESS_LAG, is_enough) => record?,
         _ = tokio::signal::ctrl_c() => return Ok(INTERRUPTED),
     };
-    let fault = record.filter(|record| denies_success(record, until_started));
+    let fault = record.filter(|record| denies_success(record, leaves_early));
     Ok(fault.map_or(0, |record| tell(stack, &record)))
 }
 
-/// Whether a stored result overrules the success that the command has seen. With `until_started`, an open one may be that of an
+/// Whether a stored result overrules the success that the command has seen. With `leaves_early`, an open one may be that of an
 /// earlier attempt.
-fn denies_success(record: &DeployRecord, until_started: bool) -> bool {
+fn denies_success(record: &DeployRecord, leaves_early: bool) -> bool {
     if record.is_open() {
-        !until_started && (record.result == DeployResult::Failed || record.blamed.is_some())
+        !leaves_early && (record.result == DeployResult::Failed || record.blamed.is_some())
     } else {
         record.result != DeployResult::Succeeded
     }
@@ -104,7 +104,7 @@ mod tests {
 
     #[test]
     fn a_stored_failure_overrules_the_command_although_it_may_heal() {
-        for (result, blamed, until_started, wanted) in [
+        for (result, blamed, leaves_early, wanted) in [
             (DeployResult::Failed, Some(ServiceId(1)), false, true),
             (DeployResult::Failed, None, false, true),
             (DeployResult::Failed, Some(ServiceId(1)), true, false),
@@ -117,7 +117,7 @@ mod tests {
                 awaited: vec![ServiceId(1)],
                 ..DeployRecord::default()
             };
-            assert_eq!(denies_success(&record, until_started), wanted, "{record:?}");
+            assert_eq!(denies_success(&record, leaves_early), wanted, "{record:?}");
         }
     }
 }

@@ -146,7 +146,8 @@ pub(crate) async fn follow(
     } else if before.is_atomic {
         super::atomic::follow(client, (&before.name, reply.revision), wait.timeout, services).await?
     } else {
-        own_change::of_revision(client, (&before.name, reply.revision), until_started, services).await?
+        let leaves_early = until_started || only_creates;
+        own_change::of_revision(client, (&before.name, reply.revision), leaves_early, services).await?
     };
     if code != 0 {
         return Ok(code);
