@@ -426,11 +426,15 @@ fn comes_back(guest: &mut Guest) -> Result<(), Failed> {
     guest.ok("rswarm service create --name web --replicas 2 --network shop --publish 8080:80 --update-monitor 0s --stop-signal KILL --limit-memory 32m --mount type=volume,source=kept,target=/kept box:1 sh -c 'echo here | dd of=/kept/starts oflag=append conv=notrunc,fsync; exec httpd -f -p 80 -h /kept'")?;
     guest.ok("echo s3cret | rswarm secret create key -")?;
     let answer = "wget -q -O - http://10.77.0.1:8080/starts | wc -l";
-    equal(guest.ok(answer)?.as_str(), "2\n")?;
+    // A task counts as running before its server listens.
+    let serves = |guest: &mut Guest, starts: &str| {
+        guest.until("it serves all starts", PATIENCE, answer, |t| t == starts)
+    };
+    serves(guest, "2\n")?;
     // Cut at once: what nobody synced is lost or, worse, there by name and empty. What was answered must be there.
     // Whether the same tasks go on or others take their place, two run and no more.
     cut_and_wait(guest, |_| true)?;
-    equal(guest.ok(answer)?.as_str(), "4\n")?;
+    serves(guest, "4\n")?;
     equal(
         guest.ok("rswarm secret ls --format '{{.Name}}'")?.as_str(),
         "key\n",
@@ -439,7 +443,7 @@ fn comes_back(guest: &mut Guest) -> Result<(), Failed> {
     let before = guest.ok(&format!("sync; {TASKS}"))?;
     equal(before.lines().count(), 2)?;
     cut_and_wait(guest, |now| !before.lines().any(|task| now.contains(task)))?;
-    equal(guest.ok(answer)?.as_str(), "6\n")?;
+    serves(guest, "6\n")?;
     let name = "rswarm exec web.1 wget -q -O - http://web/starts | wc -l";
     equal(guest.ok(name)?.as_str(), "6\n")?;
     let why = guest.ok("rswarm service ps --no-trunc --format '{{.CurrentState}} {{.Error}}' web")?;
