@@ -162,6 +162,10 @@ fn react(task: &types::Task) -> Option<dispatch::TaskUpdate> {
 }
 
 fn service(name: &str, replicas: u32) -> control::CreateRequest {
+    service_in_mode(name, model::spec::ServiceMode::Replicated { replicas })
+}
+
+fn service_in_mode(name: &str, mode: model::spec::ServiceMode) -> control::CreateRequest {
     let spec = model::spec::ServiceSpec {
         name: name.into(),
         task: model::spec::TaskSpec {
@@ -175,7 +179,7 @@ fn service(name: &str, replicas: u32) -> control::CreateRequest {
             },
             ..Default::default()
         },
-        mode: model::spec::ServiceMode::Replicated { replicas },
+        mode,
         ..Default::default()
     };
     control::CreateRequest {
@@ -282,6 +286,25 @@ async fn a_cluster_of_level_3_keeps_its_services_and_its_level_in_an_upgrade() {
         "{created:?}"
     );
     assert_eq!(level(&daemon).await, 3);
+    agent.task.abort();
+    daemon.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_global_service_has_its_tasks_when_its_creation_is_answered() {
+    let dir = tempfile::tempdir().unwrap();
+    let daemon = Daemon::start(dir.path()).await;
+    daemon.init().await;
+    let agent = Agent::start(daemon.channel.clone()).await;
+    let mut control = daemon.control();
+    control.create(service("web", 1)).await.unwrap();
+    running(&mut control, 1).await;
+    for count in 2..20 {
+        let request = service_in_mode(&format!("all{count}"), model::spec::ServiceMode::Global);
+        control.create(request).await.unwrap();
+        let tasks = control.list(list(types::Kind::Task, &[])).await.unwrap();
+        assert_eq!(tasks.into_inner().objects.len(), count);
+    }
     agent.task.abort();
     daemon.stop().await;
 }

@@ -186,9 +186,9 @@ pub(crate) fn keeps_its_data(bed: &Bed) -> Outcome {
         "run --rm --network none -v old:/old web:v1 busybox touch /old/rows",
     )?;
     run("up", 1)?;
-    // It starts nothing, so that failure is not its result.
-    run("up --no-start", 0)?;
     bed.runs(1, "app_db", 1)?;
+    // It starts nothing, so the failure of the last deploy is not its result.
+    run("up --no-start", 0)?;
     bed.ok(1, "exec app_db.1 busybox cp /old/rows /db/rows")?;
 
     fs::write(own.join("scripts/run"), "echo ran >>/scripts/log")?;

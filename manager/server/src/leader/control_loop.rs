@@ -50,6 +50,7 @@ pub(crate) async fn run(writer: Arc<WriteQueue>, sessions: Arc<Sessions>) {
             () = async { sessions.wait_until_ready(term).await; lead(&writer, &sessions).await } => {}
             _ = role.wait_for(|r| !r.leader || r.term != term) => {}
         }
+        writer.planned.send_replace(None);
     }
 }
 
@@ -58,6 +59,7 @@ pub(crate) async fn run(writer: Arc<WriteQueue>, sessions: Arc<Sessions>) {
 async fn lead(writer: &WriteQueue, sessions: &Sessions) {
     let log = &writer.log;
     let mut subscription = log.subscribe();
+    writer.planned.send_replace(Some(0));
     let mut dirty = Dirty::everything();
     dirty.add_joined();
     let mut timers: BTreeMap<ServiceId, Timestamp> = BTreeMap::new();
@@ -118,6 +120,7 @@ async fn lead(writer: &WriteQueue, sessions: &Sessions) {
         } else {
             tokio::task::block_in_place(decide)
         };
+        let index = state.index();
         drop(state);
         drop(timer);
         timers.extend(next.wake);
@@ -131,6 +134,7 @@ async fn lead(writer: &WriteQueue, sessions: &Sessions) {
         let tried = std::mem::take(&mut limits);
         if next.txn.is_empty() {
             dirty = next.rest;
+            writer.planned.send_replace(Some(index));
             continue;
         }
         crash::point("leader.before_plan_commit");
@@ -138,7 +142,10 @@ async fn lead(writer: &WriteQueue, sessions: &Sessions) {
         crash::point("leader.after_plan_commit");
         match written {
             // The subscription returns the loop's own changes too, and the next plan shows whether more must be done.
-            Ok(_) => dirty = next.rest,
+            Ok(_) => {
+                dirty = next.rest;
+                writer.planned.send_replace(Some(index));
+            }
             // The changes stay in `dirty`, and the next round plans them with the newer state.
             Err(ProposeError::Stale(stale)) => {
                 tracing::debug!(%stale, "the cluster state changed during planning, so the leader plans again")

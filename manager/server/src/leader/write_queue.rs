@@ -8,11 +8,12 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use manager_core::{Action, Admitted, Answer, Entry, Refusal, RequestId, State, Txn};
 use model::Timestamp;
-use model::object::Key;
-use tokio::sync::{Mutex, MutexGuard, mpsc, oneshot};
+use model::object::{Key, Object};
+use tokio::sync::{Mutex, MutexGuard, mpsc, oneshot, watch};
 
 use crate::raft::{Log, ProposeError};
 use crate::random::RandomIds;
@@ -25,6 +26,8 @@ const ATTEMPTS_MAX: u32 = 16;
 const BATCH_MAX: usize = 256;
 /// Maximum number of waiting requests. When the queue is full, new callers wait until it has space.
 const QUEUE_MAX: usize = 1024;
+/// Longest wait for the plan of a global service.
+const PLAN_WAIT: Duration = Duration::from_secs(5);
 
 /// Reason why a write request failed.
 #[derive(Debug, thiserror::Error)]
@@ -52,6 +55,8 @@ struct QueuedRequest {
 pub(crate) struct WriteQueue {
     /// Raft log to which the changes are written.
     pub(crate) log: Arc<Log>,
+    /// The index of the newest state whose plan the control loop has written; absent while that loop does not run.
+    pub(super) planned: watch::Sender<Option<u64>>,
     turn: Arc<Mutex<()>>,
     queue: mpsc::Sender<QueuedRequest>,
 }
@@ -61,8 +66,14 @@ impl WriteQueue {
     pub(crate) fn new(log: Arc<Log>) -> Self {
         let turn = Arc::new(Mutex::new(()));
         let (queue, requests) = mpsc::channel(QUEUE_MAX);
-        tokio::spawn(run(log.clone(), turn.clone(), requests));
-        Self { log, turn, queue }
+        let (planned, plans) = watch::channel(None);
+        tokio::spawn(run(log.clone(), turn.clone(), plans, requests));
+        Self {
+            log,
+            planned,
+            turn,
+            queue,
+        }
     }
 
     /// Waits for the turn: the lock that permits planning changes and writing them to the Raft log. Callers get it in
@@ -103,7 +114,12 @@ impl WriteQueue {
     }
 }
 
-async fn run(log: Arc<Log>, turn: Arc<Mutex<()>>, mut requests: mpsc::Receiver<QueuedRequest>) {
+async fn run(
+    log: Arc<Log>,
+    turn: Arc<Mutex<()>>,
+    mut plans: watch::Receiver<Option<u64>>,
+    mut requests: mpsc::Receiver<QueuedRequest>,
+) {
     let mut batch = Vec::new();
     let mut term = None;
     while requests.recv_many(&mut batch, BATCH_MAX).await > 0 {
@@ -127,17 +143,35 @@ async fn run(log: Arc<Log>, turn: Arc<Mutex<()>>, mut requests: mpsc::Receiver<Q
         {
             batch.push(more);
         }
-        if let Some(answers) = commit(&log, &mut batch).await {
-            // A thread of tokio first runs the task that it woke last. In this order, that is the caller, and not the control loop.
-            drop(held);
-            send(answers);
-            continue;
+        let mut written = commit(&log, &mut batch).await.unwrap_or_default();
+        // Requests that are left are together too large for one entry, so each gets its own.
+        for one in batch.drain(..) {
+            let more = commit(&log, &mut vec![one]).await.unwrap_or_default();
+            written.answers.extend(more.answers);
+            written.awaits_plan = written.awaits_plan.max(more.awaits_plan);
         }
-        // Together they are too large for one entry, so each gets its own.
-        for one in std::mem::take(&mut batch) {
-            send(commit(&log, &mut vec![one]).await.unwrap_or_default());
+        // A thread of tokio first runs the task that it woke last. In this order, that is the caller, and not the control loop.
+        drop(held);
+        if let Some(index) = written.awaits_plan {
+            let planned = plans.wait_for(|plan| plan.is_none_or(|plan| plan >= index));
+            // The changes are stored, so a late plan is no error.
+            let _ = tokio::time::timeout(PLAN_WAIT, planned).await;
         }
+        send(written.answers);
     }
+}
+
+/// The result of a turn.
+#[derive(Default)]
+struct Written {
+    answers: Vec<(QueuedRequest, Decision)>,
+    /// The index of the last entry that changes a global service. Only its tasks say how many it needs, so it can look complete
+    /// until the next plan. The answers wait for that plan, and so do the next requests, among them the result of its deploy.
+    awaits_plan: Option<u64>,
+}
+
+fn changes_global_service(action: &Action) -> bool {
+    matches!(action, Action::Put(Object::Service(service)) if service.spec.mode.is_global())
 }
 
 fn send(answers: Vec<(QueuedRequest, Decision)>) {
@@ -149,11 +183,12 @@ fn send(answers: Vec<(QueuedRequest, Decision)>) {
 
 /// Handles all requests of a batch, writes their changes as one entry of the Raft log, and returns their answers. Returns
 /// `None`, and leaves the batch unchanged, if the changes of several requests are together too large for one entry.
-async fn commit(log: &Log, batch: &mut Vec<QueuedRequest>) -> Option<Vec<(QueuedRequest, Decision)>> {
+async fn commit(log: &Log, batch: &mut Vec<QueuedRequest>) -> Option<Written> {
     let mut attempt = 1;
     loop {
         let state = log.with_calendar(log.read());
         let (txn, decisions) = decide_all(&state, log.now(), batch);
+        let needs_plan = txn.actions.iter().any(changes_global_service);
         let written = if txn.is_empty() {
             Ok(state.index())
         } else {
@@ -170,7 +205,10 @@ async fn commit(log: &Log, batch: &mut Vec<QueuedRequest>) -> Option<Vec<(Queued
                     RequestOutcome::Repeated(admitted, index) => Ok((admitted, index)),
                     RequestOutcome::Refused(refusal) => Err(refusal.into()),
                 });
-                return Some(batch.drain(..).zip(answers).collect());
+                return Some(Written {
+                    answers: batch.drain(..).zip(answers).collect(),
+                    awaits_plan: written.ok().filter(|_| needs_plan),
+                });
             }
         }
     }
