@@ -294,9 +294,14 @@ async fn a_cluster_of_level_3_keeps_its_services_and_its_level_in_an_upgrade() {
 async fn a_global_service_has_its_tasks_when_its_creation_is_answered() {
     let dir = tempfile::tempdir().unwrap();
     let daemon = Daemon::start(dir.path()).await;
-    daemon.init().await;
-    let agent = Agent::start(daemon.channel.clone()).await;
     let mut control = daemon.control();
+    // The agent sends no heartbeats.
+    let patient = control::InitClusterRequest {
+        heartbeat_ns: 60_000_000_000,
+        ..request()
+    };
+    control.init_cluster(patient).await.unwrap();
+    let agent = Agent::start(daemon.channel.clone()).await;
     control.create(service("web", 1)).await.unwrap();
     running(&mut control, 1).await;
     for count in 2..20 {

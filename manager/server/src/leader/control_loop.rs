@@ -50,7 +50,6 @@ pub(crate) async fn run(writer: Arc<WriteQueue>, sessions: Arc<Sessions>) {
             () = async { sessions.wait_until_ready(term).await; lead(&writer, &sessions).await } => {}
             _ = role.wait_for(|r| !r.leader || r.term != term) => {}
         }
-        writer.planned.send_replace(None);
     }
 }
 
@@ -59,7 +58,7 @@ pub(crate) async fn run(writer: Arc<WriteQueue>, sessions: Arc<Sessions>) {
 async fn lead(writer: &WriteQueue, sessions: &Sessions) {
     let log = &writer.log;
     let mut subscription = log.subscribe();
-    writer.planned.send_replace(Some(0));
+    let planner = writer.planner();
     let mut dirty = Dirty::everything();
     dirty.add_joined();
     let mut timers: BTreeMap<ServiceId, Timestamp> = BTreeMap::new();
@@ -134,18 +133,19 @@ async fn lead(writer: &WriteQueue, sessions: &Sessions) {
         let tried = std::mem::take(&mut limits);
         if next.txn.is_empty() {
             dirty = next.rest;
-            writer.planned.send_replace(Some(index));
+            planner.release_up_to(index);
             continue;
         }
         crash::point("leader.before_plan_commit");
         let written = log.propose(next.txn).await;
         crash::point("leader.after_plan_commit");
+        // A stale plan is made again at once. After another failure, requests must not wait for a plan.
+        if !matches!(written, Err(ProposeError::Stale(_))) {
+            planner.release_up_to(index);
+        }
         match written {
             // The subscription returns the loop's own changes too, and the next plan shows whether more must be done.
-            Ok(_) => {
-                dirty = next.rest;
-                writer.planned.send_replace(Some(index));
-            }
+            Ok(_) => dirty = next.rest,
             // The changes stay in `dirty`, and the next round plans them with the newer state.
             Err(ProposeError::Stale(stale)) => {
                 tracing::debug!(%stale, "the cluster state changed during planning, so the leader plans again")

@@ -55,10 +55,26 @@ struct QueuedRequest {
 pub(crate) struct WriteQueue {
     /// Raft log to which the changes are written.
     pub(crate) log: Arc<Log>,
-    /// The index of the newest state whose plan the control loop has written; absent while that loop does not run.
-    pub(super) planned: watch::Sender<Option<u64>>,
+    /// The index of the newest state that the control loop has planned; absent while that loop does not run.
+    planned: watch::Sender<Option<u64>>,
     turn: Arc<Mutex<()>>,
     queue: mpsc::Sender<QueuedRequest>,
+}
+
+/// The control loop, as the queue sees it. Once it is dropped, no request waits for a plan.
+pub(super) struct Planner<'a>(&'a watch::Sender<Option<u64>>);
+
+impl Planner<'_> {
+    /// Lets the requests up to this index of the log go on.
+    pub(super) fn release_up_to(&self, index: u64) {
+        self.0.send_replace(Some(index));
+    }
+}
+
+impl Drop for Planner<'_> {
+    fn drop(&mut self) {
+        self.0.send_replace(None);
+    }
 }
 
 impl WriteQueue {
@@ -74,6 +90,12 @@ impl WriteQueue {
             turn,
             queue,
         }
+    }
+
+    /// Announces that the control loop runs.
+    pub(super) fn planner(&self) -> Planner<'_> {
+        self.planned.send_replace(Some(0));
+        Planner(&self.planned)
     }
 
     /// Waits for the turn: the lock that permits planning changes and writing them to the Raft log. Callers get it in
