@@ -364,7 +364,9 @@ fn maps_users(guest: &mut Guest) -> Result<(), Failed> {
         )?,
         "1073741824",
     )?;
-    equal(guest.ok("find /var/lib/rswarm -user 1073741824")?.as_str(), "")
+    // The daemon renames files meanwhile, and `find` fails if one is gone. The two written files show that it has searched.
+    let owners = r"find /var/lib/rswarm \( -name written -o -user 1073741824 \) -exec stat -c %u {} + 2>/dev/null | xargs";
+    equal(guest.ok(owners)?.trim(), "0 0")
 }
 
 fn serves(guest: &mut Guest) -> Result<(), Failed> {
