@@ -12,7 +12,7 @@ use super::{Admitted, Refusal, check_version, dependencies, level, manual_files,
 use crate::network::routes::authorities;
 use crate::orchestrate::copied_mounts::REPLACED_LABEL;
 use crate::orchestrate::is_paused_by_failure;
-use crate::state::migrations::runs_once;
+use crate::state::migrations::{interrupted_migrations, runs_once};
 use crate::state::{Kind, Scratch, State, references_of_service, stack_of_service};
 use crate::txn::{StackChange, StackVerdict};
 
@@ -89,10 +89,12 @@ pub fn replace_file(
     if request.data.is_none() {
         scratch = Scratch::new(state);
     }
+    let admitted = Admitted::new(scratch, vec![old.key()]);
+    warnings.extend(interrupted_migrations(state, &admitted.txn));
     let admitted = Admitted {
         warnings,
         changes,
-        ..Admitted::new(scratch, vec![old.key()])
+        ..admitted
     };
     Ok(super::copied_files::keep_named_copies(
         state,
@@ -261,7 +263,10 @@ fn update_users(
 
 #[cfg(test)]
 mod tests {
-    use model::spec::{FileTarget, Labels, RestartCondition, STACK_LABEL, SecretRef, ServiceMode, StackSpec};
+    use model::spec::{
+        Dependency, DependencyCondition, FileTarget, Labels, RestartCondition, STACK_LABEL, SecretRef,
+        ServiceMode, StackSpec,
+    };
 
     use super::*;
     use crate::admit::{create_file, create_service, deploy_stack, rollback_service};
@@ -315,6 +320,37 @@ mod tests {
         sim.admit(made);
         sim.run(30);
         sim
+    }
+
+    #[test]
+    fn a_replacement_and_its_rollback_warn_of_a_migration_that_loses_its_database() {
+        let mut sim = Sim::new(1);
+        sim.write_at(Level::OURS);
+        let needs = |service: &str, condition| Dependency {
+            service: service.into(),
+            condition,
+            ..Dependency::default()
+        };
+        let (mut migrate, mut web) = (spec("v1", 1), spec("v1", 1));
+        (migrate.name, web.name) = ("migrate".into(), "web".into());
+        migrate.task.restart.condition = RestartCondition::None;
+        migrate.task.depends_on = vec![needs("db", DependencyCondition::default())];
+        web.task.depends_on = vec![needs("migrate", DependencyCondition::Completed)];
+        let stack = StackSpec {
+            namespace: "st".into(),
+            services: vec![user("db"), migrate, web],
+            secrets: vec![secret("st_key")],
+            ..StackSpec::default()
+        };
+        let made = deploy_stack(&sim.state, stack, false, sim.now, &mut sim.ids);
+        sim.admit(made);
+        sim.run(30);
+        let replaced = replace(&mut sim, "st_key", None, Some("new")).unwrap();
+        assert!(replaced.warnings.concat().contains("migrate has not finished"));
+        sim.admit(Ok(replaced));
+        sim.run(60);
+        let back = rollback_service(&sim.state, "db", None, None, sim.now).unwrap();
+        assert!(back.warnings.concat().contains("migrate has not finished"));
     }
 
     fn replace(

@@ -23,7 +23,7 @@ use crate::network::routes::authorities;
 use crate::nodes::node_health::heartbeat_for;
 use crate::orchestrate::{holds_slot, only_restarts, revision, route_ports};
 use crate::stacks::way_back::common_place;
-use crate::state::migrations::{interruptions, is_awaited};
+use crate::state::migrations::interrupted_migrations;
 use crate::state::volumes::{host_name, node_argument};
 use crate::state::{Kind, Scratch, State};
 use crate::volumes::admission::{mounts, protection};
@@ -316,8 +316,9 @@ pub fn update_service(
     route::check(state, &scratch, &[id], &mut warnings)?;
     super::manual_guards::record(state, &mut scratch, id);
     let admitted = Admitted::new(scratch, vec![Key::Service(id)]);
-    let counts = |job: &Service| !reconnects && is_awaited(state, &job.spec.name);
-    warnings.extend(interruptions(state, &admitted.txn, counts));
+    if !reconnects {
+        warnings.extend(interrupted_migrations(state, &admitted.txn));
+    }
     Ok(Admitted { warnings, ..admitted })
 }
 

@@ -112,6 +112,11 @@ pub(crate) fn interruptions(state: &State, txn: &Txn, counts: impl Fn(&Service) 
     }))
 }
 
+/// The warnings of a command that changes services outside a deploy: one for each migration that it interrupts.
+pub(crate) fn interrupted_migrations(state: &State, txn: &Txn) -> Vec<String> {
+    interruptions(state, txn, |job| is_awaited(state, &job.spec.name))
+}
+
 /// Whether all services of a revision have worked, so that its migrations have completed once.
 pub(crate) fn has_worked(stack: &Stack, number: u64) -> bool {
     stack

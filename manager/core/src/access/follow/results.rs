@@ -7,7 +7,7 @@ use model::spec::ImageRef;
 use super::{SETTINGS_MAX, branches, current, has_same_options, put, rights_of, service_named, tries_again};
 use crate::admit::{self, Admitted, Refusal, RefusalKind};
 use crate::images::architectures::only_architecture;
-use crate::state::migrations::{has_unfinished_run, interrupted_by};
+use crate::state::migrations::{has_unfinished_run, interrupted_by, is_awaited};
 use crate::state::{Kind, State, stack_of_service};
 use crate::txn::Action;
 
@@ -110,6 +110,10 @@ fn services_of<'a>(state: &'a State, follow: &'a Follow) -> impl Iterator<Item =
     all.filter(move |service| !follow.is_service() && stack_of_service(service) == Some(follow.name.as_str()))
 }
 
+fn replaces(action: &Action, service: &Service) -> bool {
+    matches!(action, Action::Put(Object::Service(new)) if new.id == service.id)
+}
+
 fn removes(action: &Action, service: &Service) -> bool {
     matches!(action, Action::Delete(Key::Service(id)) if *id == service.id)
 }
@@ -136,10 +140,13 @@ pub fn must_wait(state: &State, service: &str) -> bool {
     service_named(state, service).is_some_and(|found| found.is_stopped || has_unfinished_run(state, &found))
 }
 
-/// A migration that is killed leaves half of its work.
+/// A job that is killed leaves half of its work. Only a migration also holds back its dependencies, or a long job would block a hotfix.
 fn check_no_run_is_cut(state: &State, seen: &Follow, actions: &[Action]) -> Result<(), Refusal> {
     for action in actions {
-        if let Some(old) = interrupted_by(state, action).first() {
+        let holds_back = |job: &&Service| {
+            replaces(action, job) || removes(action, job) || is_awaited(state, &job.spec.name)
+        };
+        if let Some(old) = interrupted_by(state, action).into_iter().find(holds_back) {
             let command = if seen.is_service() {
                 "service update --image"
             } else {

@@ -253,6 +253,50 @@ fn a_commit_interrupts_no_migration_and_removes_not_all_services() {
     }
 }
 
+#[test]
+fn only_a_migration_holds_back_a_commit_that_changes_its_dependency() {
+    let needs = |service: &str, condition| Dependency {
+        service: service.into(),
+        condition,
+        ..Dependency::default()
+    };
+    for (is_awaited, db_image, job_image, waits) in [
+        (false, "b", "a", false),
+        (false, "a", "b", true),
+        (true, "b", "a", true),
+    ] {
+        let mut sim = following();
+        for (commit, db, job, waits) in [("1", "a", "a", false), ("2", db_image, job_image, waits)] {
+            let (mut db, mut job, mut web) = (spec(db, 1), spec(job, 1), spec("a", 1));
+            (db.name, job.name, web.name) = ("shop_db".into(), "shop_job".into(), "shop_web".into());
+            job.mode = ServiceMode::GlobalJob;
+            job.task.restart.condition = RestartCondition::None;
+            (job.update, job.rollback) = Default::default();
+            job.task.depends_on = vec![needs(&db.name, DependencyCondition::default())];
+            if is_awaited {
+                web.task.depends_on = vec![needs(&job.name, DependencyCondition::Completed)];
+            }
+            let stack = StackSpec {
+                namespace: "shop".into(),
+                services: vec![db, job, web],
+                ..StackSpec::default()
+            };
+            let seen = shop(&sim);
+            let decision = deploy_once(&sim.state, &seen, commit, sim.now, || {
+                admit::deploy_stack(&sim.state, stack, true, sim.now, &mut sim.ids)
+            });
+            let awaited = decision.as_ref().err().and_then(Refusal::awaited);
+            assert_eq!(
+                awaited,
+                waits.then_some("shop_job"),
+                "{is_awaited} {db_image} {commit}"
+            );
+            assert_eq!(written(&mut sim, decision, false), !waits);
+            sim.run(30);
+        }
+    }
+}
+
 fn failure_of(version: &str) -> FollowReport {
     FollowReport::Failed {
         version: version.into(),
