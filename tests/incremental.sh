@@ -1,4 +1,4 @@
 # shellcheck shell=bash
 # Sourced in the root of the clone, before a whole build.
 # A fresh clone is built once, and incremental data would only slow that down.
-compgen -G 'target/*/debug/incremental/*' >/dev/null || export CARGO_INCREMENTAL=0
+compgen -G 'target/*-linux-*/debug/incremental/*' >/dev/null || export CARGO_INCREMENTAL=0
