@@ -263,15 +263,15 @@ fn close_slots(scratch: &mut Scratch, service: &Service, wanted: &[SlotKey], now
     true
 }
 
-/// The lowest slot that serves, during a rollout. Rollouts begin at the slots that a scaling down keeps, so those may all be away, or
-/// about to stop together. They get its room if they need it.
+/// The lowest slot that serves, if a scaling down would close it. The slots that remain may all be not ready, or about to stop together
+/// in a rollout. They get its room if they need it.
 fn last_serving_slot(
     state: &State,
     service: &Service,
     wanted: &BTreeSet<SlotKey>,
     now: Timestamp,
 ) -> Option<SlotKey> {
-    if !service.is_between_specs() || service.spec.mode.is_global() || wanted.is_empty() {
+    if service.spec.mode.is_global() || wanted.is_empty() {
         return None;
     }
     let live = || state.tasks_of_service(service.id).filter(|t| t.fills_slot());
@@ -281,7 +281,7 @@ fn last_serving_slot(
     let task = live().find(|t| !will_stop(t) && port_wait::is_up(state, service, t, now))?;
     let stays = !wanted.contains(&task.slot)
         && !recreate::has_phases(state, service)
-        && even_out::is_interchangeable(service, &task.spec)
+        && even_out::is_anonymous(service, &task.spec)
         && !live().any(|t| wanted.contains(&t.slot) && t.lacks_node());
     stays.then_some(task.slot)
 }

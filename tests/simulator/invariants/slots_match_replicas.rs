@@ -22,7 +22,7 @@ pub(super) fn check(state: &State) -> Result<(), String> {
             && state
                 .tasks_of_service(service.id)
                 .any(|t| t.desired == DesiredState::Remove && !t.status.state.is_terminal());
-        // During a rollout, the last task that serves stays until a remaining slot is ready.
+        // The last task that serves stays until a remaining slot is ready.
         let listens = |t: &Task| Listening::of(t).is_none_or(|ports| !ports.declared.is_empty());
         let serves =
             |t: &Task| t.slot <= SlotKey::Replica(replicas) && t.fills_slot() && t.is_ready() && listens(t);
@@ -34,7 +34,7 @@ pub(super) fn check(state: &State) -> Result<(), String> {
         let is_one_group = !service.rollout_waits() && config.parallelism >= replicas;
         let stays = |t: &Task| !is_one_group || service.is_current(t);
         let is_bridged = replicas > 0
-            && service.is_between_specs()
+            && !service.spec.mode.is_job()
             && !state.tasks_of_service(service.id).any(|t| serves(t) && stays(t));
         if slots.len() > replicas as usize + usize::from(is_bridged) && !waits {
             let name = &service.spec.name;

@@ -39,13 +39,18 @@ pub(crate) fn mark_moves(scratch: &mut Scratch) -> BTreeSet<ServiceId> {
     begun
 }
 
-/// Whether a task with this spec can stand in for any other one of its service.
-pub(super) fn is_interchangeable(service: &Service, task: &TaskSpec) -> bool {
-    // A container of Compose keeps its files, and a task without restarts must not repeat its work.
-    !service.spec.leaves_first(task)
+/// Whether a task with this spec can move without a loss.
+fn is_interchangeable(service: &Service, task: &TaskSpec) -> bool {
+    is_anonymous(service, task)
         && task
             .mounts()
             .all(|mount| mount.read_only || matches!(mount.kind, MountKind::Tmpfs(_)))
+}
+
+/// Whether a task with this spec can stand in for any other one of its service.
+pub(super) fn is_anonymous(service: &Service, task: &TaskSpec) -> bool {
+    // A container of Compose keeps its files, and a task without restarts must not repeat its work.
+    !service.spec.leaves_first(task)
         && !task.containers().any(template::uses_slot)
         && task.life() == Life::Swarm
         && task.restart.condition != RestartCondition::None
