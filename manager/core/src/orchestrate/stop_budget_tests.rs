@@ -237,6 +237,28 @@ fn scaling_down_in_a_rollout_keeps_one_task_that_serves() {
 }
 
 #[test]
+fn scaling_down_keeps_one_task_that_serves_until_a_remaining_one_does() {
+    for (mount, running) in [(None, 1), (Some(""), 1), (Some("shared"), 0)] {
+        let mut web = spec("fates:uaa", 3);
+        web.task
+            .container
+            .mounts
+            .extend(mount.map(|name| model::spec::Mount {
+                target: "/data".into(),
+                ..volume(name, None)
+            }));
+        let mut sim = with(1, web);
+        sim.scale(1);
+        sim.run(30);
+        assert_eq!(sim.running().len(), running, "{mount:?}");
+        sim.update(image("b"));
+        sim.run(30);
+        let slots = Vec::from_iter(sim.running().iter().map(|t| t.slot));
+        assert_eq!(slots, [SlotKey::Replica(1)], "{mount:?}");
+    }
+}
+
+#[test]
 fn an_update_to_fewer_replicas_leaves_a_gap_only_if_its_settings_ask_for_one() {
     for (name, replicas, parallelism, unavailable, is_written, fewest) in [
         ("the defaults", 1, 1, "", false, 1),
@@ -437,6 +459,19 @@ fn a_rollback_takes_the_replicas_back_only_if_they_would_share_a_volume() {
         );
         assert_eq!(sim.images(), vec!["db"; replicas as usize], "{first}");
     }
+}
+
+#[test]
+fn the_update_of_a_global_service_leaves_a_paused_node_to_the_last() {
+    let web = ServiceSpec {
+        mode: ServiceMode::Global,
+        ..spec("a", 0)
+    };
+    let mut sim = with(3, web);
+    sim.node_spec(1, |n| n.availability = Availability::Pause);
+    sim.update(image("b"));
+    sim.run(60);
+    assert_eq!(sim.images(), ["a", "b", "b"]);
 }
 
 #[test]

@@ -15,7 +15,7 @@ use model::{Level, ServiceId, Timestamp};
 use super::begun::{begun, is_added, of_rollout, start_of_deadlines};
 use super::deadlines::{deadline_failure, deadline_of, end_of_hold, is_given_up, is_late, is_overdue};
 use super::kept_files::unreplaced;
-use super::node::waits_for_daemon;
+use super::node::{self, waits_for_daemon};
 use super::pace::{SlotProgress, pace};
 use super::restart::{PREPARE_PAUSE, ended_by_itself, wait_after};
 use super::revision::{resumed, roll_back};
@@ -702,6 +702,8 @@ fn begin(
     // A canary needs a node.
     serving.extend(idle.extract_if(.., |slot| canaries.is_some() && has_no_place(&slots[slot])));
     let mut waiting = [idle, serving].concat();
+    // The slot of a global service cannot change while its node takes no tasks, and would hold up the others.
+    waiting.sort_by_cached_key(|slot| slots[slot].iter().any(|t| node::keeps(scratch, t)));
     let mut is_held = |state: &State, tasks: &SlotTasks| {
         order_of(service, config, tasks) == UpdateOrder::StopFirst
             && tasks
