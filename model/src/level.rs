@@ -217,6 +217,8 @@ impl Level {
     pub const UNKNOWN_SPREAD: Self = Self(8);
     /// The managers tell which completed jobs have outlived their time to live.
     pub const EXPIRED_JOBS: Self = Self(8);
+    /// Lowest level at which a schedule can be suspended. An older leader would begin its runs.
+    pub const SUSPENDED_JOBS: Self = Self(8);
     /// The highest level that this build knows. The lower ones are released, and therefore closed.
     pub const OURS: Self = Self(8);
 

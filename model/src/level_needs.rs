@@ -148,6 +148,12 @@ pub fn of_service(spec: &ServiceSpec) -> Vec<LevelNeed> {
         "a job that runs once",
         "repeat it",
     );
+    needs.add_if(
+        spec.is_suspended(),
+        Level::SUSPENDED_JOBS,
+        "a suspended schedule",
+        "begin its runs",
+    );
     if let Some(setting) = setting_of_pods(&spec.task) {
         needs.add(Level::COMPANIONS, setting, "ignore it");
     }

@@ -1,6 +1,6 @@
 //! Turns Deployments, StatefulSets, DaemonSets, Jobs, CronJobs and Pods into services.
 
-use model::spec::HISTORY_MAX;
+use model::spec::{HISTORY_MAX, SUSPENDED_LABEL};
 
 use super::field::Field;
 use super::{KubeObject, StackDraft, Workload, api_users, pod, selector};
@@ -184,7 +184,9 @@ fn job(spec: Field<'_>, out: &mut YamlNode) {
         _ => limit.number_to(out, "deploy.restart_policy.max_attempts", 6),
     }
     time_limit(spec, out);
-    suspend(spec, out);
+    if spec.get("suspend").is_true() {
+        out.put("deploy.replicas", spec.get("suspend").at(), "0");
+    }
 }
 
 fn time_limit(spec: Field<'_>, out: &mut YamlNode) {
@@ -194,14 +196,10 @@ fn time_limit(spec: Field<'_>, out: &mut YamlNode) {
     }
 }
 
-fn suspend(spec: Field<'_>, out: &mut YamlNode) {
-    if spec.get("suspend").is_true() {
-        out.put("deploy.replicas", spec.get("suspend").at(), "0");
-    }
-}
-
 fn schedule(spec: Field<'_>, out: &mut YamlNode) {
-    suspend(spec, out);
+    if spec.get("suspend").is_true() {
+        out.put_pair("deploy.labels", spec.at(), SUSPENDED_LABEL, "true");
+    }
     let (cron, deadline) = (
         spec.get("schedule").required(),
         spec.get("startingDeadlineSeconds"),

@@ -2,6 +2,9 @@
 
 use std::time::Duration;
 
+/// Label of a job whose schedule begins no run, as with `suspend` of a CronJob. Its active runs go on.
+pub const SUSPENDED_LABEL: &str = "rswarm.suspended";
+
 /// The schedule of a job, and the rules for its runs.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Schedule {

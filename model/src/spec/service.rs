@@ -116,6 +116,11 @@ impl ServiceSpec {
             && (self.mode.is_job() || has_completed || others.any(|other| other.awaits(&self.name)))
     }
 
+    /// Whether this job has a schedule that begins no run.
+    pub fn is_suspended(&self) -> bool {
+        self.schedule.is_some() && self.labels.contains_key(super::SUSPENDED_LABEL)
+    }
+
     /// The service beside which this job runs one command. Such a job belongs to its stack, but not to the stack's files or history.
     pub fn one_off_of(&self) -> Option<&str> {
         let runs_once = self.mode.is_job() && self.schedule.is_none();

@@ -371,6 +371,8 @@ impl OpenedStack {
         let earlier = [stored.as_slice(), &view.removed].concat();
         host_paths::place(view, &NoMessages, &mut was, &earlier)?;
         host_paths::place(view, out, &mut is, &earlier)?;
+        levels::write_suspensions(&view.info, &mut was.stack.services);
+        levels::write_suspensions(&view.info, &mut is.stack.services);
         let mut stack = change::apply(&was.stack, &is.stack, &self.live)?;
         stack.reading = self.reading;
         stack.starts = (self.reading == Reading::Compose).then(Starts::default);

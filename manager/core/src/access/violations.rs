@@ -246,6 +246,7 @@ impl<'a> Inspection<'a> {
                 "rswarm.http.",
                 model::spec::ONE_OFF_LABEL,
                 model::spec::RUNS_LABEL,
+                model::spec::SUSPENDED_LABEL,
             ],
         );
         self.task(task, discovery);

@@ -67,7 +67,7 @@ pub(super) fn change(
 ) -> Result<(), Refusal> {
     let other = !spec.task.runs_like(&service.spec.task) || !endpoint.has_host_ports_of(&service.endpoint);
     let mut status = service.job.clone().unwrap_or_default();
-    if spec.schedule != service.spec.schedule {
+    if spec.schedule != service.spec.schedule || spec.is_suspended() != service.spec.is_suspended() {
         status.next_at = job::next_of(scratch, &spec, now).map_err(|e| at(&spec, &e))?;
         if scratch.level() >= Level::FIRED_TIMES {
             // One of the two clocks may be ahead.

@@ -54,7 +54,7 @@ pub(crate) fn begins(state: &State, spec: &ServiceSpec, now: Timestamp) -> Resul
     Ok(Some(job))
 }
 
-/// The next time at which the schedule of a job starts a run; `None` if the job has no schedule.
+/// The next time at which the schedule of a job starts a run; `None` if the job has no schedule, or a suspended one.
 ///
 /// # Errors
 /// A text for the user that describes the problem with the schedule. A schedule that never starts a run is an error,
@@ -69,7 +69,7 @@ pub(crate) fn next_of(
     };
     let calendar = calendar_offset(state).calendar(now);
     let next = cron::next_run(&schedule.cron, &schedule.timezone, calendar)?;
-    Ok(Some(next))
+    Ok((!spec.is_suspended()).then_some(next))
 }
 
 /// The offset of the calendar that jobs follow. Without the record of fired times, a job could not come back from a leap ahead.

@@ -345,6 +345,33 @@ fn a_run_after_its_starting_deadline_is_skipped() {
 }
 
 #[test]
+fn a_suspended_job_ends_its_run_and_begins_others_only_by_hand() {
+    let mut sim = sim(1);
+    let mut spec = job("exit", 2, 1);
+    spec.schedule = every("* * * * *", Concurrency::Forbid);
+    create(&mut sim, spec);
+    sim.admit(admit::run_job(&sim.state, "web", sim.now));
+    sim.settle();
+    sim.update(|s| {
+        drop(
+            s.labels
+                .insert(model::spec::SUSPENDED_LABEL.into(), "true".into()),
+        )
+    });
+    assert_eq!(status(&sim).next_at, None);
+    for iteration in [1, 2] {
+        run(&mut sim, 130);
+        assert_eq!((last(&sim).state, last(&sim).completed), (RunState::Completed, 2));
+        assert_eq!((status(&sim).iteration, status(&sim).missed), (iteration, 0));
+        sim.admit(admit::run_job(&sim.state, "web", sim.now));
+    }
+    run(&mut sim, 20);
+    sim.update(|s| s.labels.clear());
+    run(&mut sim, 60);
+    assert_eq!((status(&sim).iteration, status(&sim).missed), (4, 0));
+}
+
+#[test]
 fn parallel_runs_follow_the_rule_of_the_schedule() {
     for (concurrency, image, iterations, active, missed) in [
         (Concurrency::Forbid, "a", 1, 1, 29),

@@ -80,6 +80,7 @@ pub(crate) fn decide(
         only_scaled = select(project, draft, options, &stored, out, &mut converted)?;
     }
     let stack = &mut converted.stack;
+    levels::write_suspensions(&view.info, &mut stack.services);
     let reached = left_out::reached(&stored, stack, job.as_ref());
     left_out::check(project, &reached, &stack.services, options.prune, out)?;
     levels::check_level(&view.info, stack, options)?;

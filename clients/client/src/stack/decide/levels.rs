@@ -1,6 +1,6 @@
 //! What a deploy does only for clusters and leaders of older releases.
 
-use model::spec::{ServiceSpec, StackSpec};
+use model::spec::{SUSPENDED_LABEL, ServiceMode, ServiceSpec, StackSpec};
 use model::{Level, level_needs};
 use proto::control::Info;
 
@@ -34,6 +34,19 @@ pub(crate) fn write_jobs(view: &ClusterView, specs: &mut [ServiceSpec]) -> Resul
         specs.iter_mut().for_each(|spec| spec.write_job_for(level));
     }
     Ok(())
+}
+
+/// Gives suspended jobs 0 replicas instead, if the cluster cannot suspend a schedule.
+pub(crate) fn write_suspensions(info: &Info, specs: &mut [ServiceSpec]) {
+    if info.level >= Level::SUSPENDED_JOBS.number() {
+        return;
+    }
+    for spec in specs.iter_mut().filter(|spec| spec.is_suspended()) {
+        if let ServiceMode::ReplicatedJob { completions, .. } = &mut spec.mode {
+            *completions = 0;
+            spec.labels.remove(SUSPENDED_LABEL);
+        }
+    }
 }
 
 /// The warning for a command with a timeout, if the cluster ignores it.
@@ -99,5 +112,32 @@ mod tests {
         assert!(is_sent(&stack, needed - 1));
         stack.services[0].allow_from = Some(Vec::new());
         assert!(!is_sent(&stack, needed - 1) && is_sent(&stack, needed));
+    }
+
+    #[test]
+    fn a_cluster_without_suspended_schedules_gets_a_job_without_replicas() {
+        let mode = |completions| ServiceMode::ReplicatedJob {
+            completions,
+            max_concurrent: 1,
+        };
+        for (level, completions, is_suspended) in [(7, 0, false), (8, 2, true)] {
+            let mut specs = [ServiceSpec {
+                mode: mode(2),
+                schedule: Some(model::spec::Schedule::default()),
+                labels: [(SUSPENDED_LABEL.into(), "true".into())].into(),
+                ..ServiceSpec::default()
+            }];
+            write_suspensions(
+                &Info {
+                    level,
+                    ..Info::default()
+                },
+                &mut specs,
+            );
+            assert_eq!(
+                (&specs[0].mode, specs[0].is_suspended()),
+                (&mode(completions), is_suspended)
+            );
+        }
     }
 }
