@@ -202,6 +202,7 @@ pub fn task(t: &Task, networks: &[Arc<Network>], unsent: UnsentParts) -> Value {
     let mut json = docker::task(t, networks);
     let mut spec = docker::with(json!({}), [("TaskTemplate", json["Spec"].take())]);
     hide_defaults(&mut spec, unsent, t.iteration > 0, false);
+    optional_parts::echo_in_task(&mut spec, unsent);
     json["Spec"] = spec["TaskTemplate"].take();
     for attachment in json["NetworksAttachments"].as_array_mut().into_iter().flatten() {
         let id = attachment["Network"]["ID"].as_str();

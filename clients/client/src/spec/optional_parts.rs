@@ -28,6 +28,8 @@ const OPTIONAL: [(&str, bool); 13] = [
 const OLD_NETWORKS: u32 = 1 << 31;
 /// The bit for a request that turns off the label of SELinux, which no container has.
 const NO_LABEL: u32 = 1 << 30;
+/// The bit for a request with `Init: false`, which answers otherwise leave out. Ansible would change such a service at each run.
+const NO_INIT: u32 = 1 << 29;
 
 const SELINUX: &str = "/TaskTemplate/ContainerSpec/Privileges/SELinuxContext";
 
@@ -44,6 +46,9 @@ pub(super) fn unsent(spec: &Value) -> UnsentParts {
     if !is_zero(field(part(SELINUX), "Disable")) {
         bits |= NO_LABEL;
     }
+    if part("/TaskTemplate/ContainerSpec/Init") == false {
+        bits |= NO_INIT;
+    }
     UnsentParts(bits)
 }
 
@@ -59,6 +64,16 @@ pub(crate) fn echo(spec: &mut Value, unsent: UnsentParts) {
         && let Some(context) = spec.pointer_mut(SELINUX)
     {
         *context = json!({"Disable": true, "User": "", "Role": "", "Type": "", "Level": ""});
+    }
+    echo_in_task(spec, unsent);
+}
+
+/// The part of [`echo`] that tasks show too.
+pub(crate) fn echo_in_task(spec: &mut Value, unsent: UnsentParts) {
+    if unsent.0 & NO_INIT != 0
+        && let Some(Value::Object(container)) = spec.pointer_mut("/TaskTemplate/ContainerSpec")
+    {
+        container.entry("Init").or_insert(Value::Bool(false));
     }
 }
 

@@ -279,12 +279,27 @@ fn the_old_place_of_networks_and_a_disabled_label_come_back_if_they_were_sent() 
 }
 
 #[test]
+fn init_false_comes_back_from_an_update_that_changes_nothing_else() {
+    for init in [Value::Null, json!(false)] {
+        let sent = json!({"TaskTemplate": {"ContainerSpec": {"Image": "a", "Init": init}}});
+        let mut stored = service(&sent, None, &Cluster::new().names()).expect("it is valid");
+        // The leader keeps the stored task if the new one only spells out a default.
+        stored.task.container.init = None;
+        assert_eq!(
+            shown(stored, false)["TaskTemplate"]["ContainerSpec"]["Init"],
+            init
+        );
+    }
+}
+
+#[test]
 fn a_service_without_its_empty_fields_comes_back_as_the_same_spec() {
     let cluster = Cluster::new();
     for (name, change) in DOCKERS.iter().chain(OURS).chain(OF_PODS) {
         let spec = changed(*change);
         let mut bare = spec.clone();
-        bare.unsent.0 = u32::MAX;
+        // All but the bit that writes out `Init: false`.
+        bare.unsent.0 = !(1 << 29);
         let updated = service(&shown(bare, false), Some(&spec), &cluster.names());
         assert_eq!(updated.as_ref(), Ok(&spec), "{name}, without defaults");
         assert_eq!(
