@@ -86,11 +86,11 @@ pub fn replace_file(
     let changes = update_users(state, &mut scratch, request, (&old, new), now, &mut warnings)?;
     // Only now, because hooks restart with their dependencies in a change that has a cause.
     scratch.occasion.cause = Some(crate::state::returning_files::replacement_cause(kind));
-    if request.data.is_none() {
-        scratch = Scratch::new(state);
-    }
-    let admitted = Admitted::new(scratch, vec![old.key()]);
+    let mut admitted = Admitted::new(scratch, vec![old.key()]);
     warnings.extend(interrupted_migrations(state, &admitted.txn));
+    if request.data.is_none() {
+        admitted = Admitted::new(Scratch::new(state), vec![old.key()]);
+    }
     let admitted = Admitted {
         warnings,
         changes,
