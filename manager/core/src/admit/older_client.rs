@@ -70,9 +70,10 @@ fn names(sent: &ServiceSpec, whole: &ServiceSpec) -> String {
 }
 
 fn refusal(sent: &ServiceSpec, whole: &ServiceSpec) -> Refusal {
-    let version = if whole.task.own_users { "0.8" } else { "0.6" };
+    // The middle number of a version is its level.
+    let level = Level::OURS;
     Refusal::invalid(format!(
-        "E_LEVEL: service {} would lose settings that this command may not know ({}): repeat the change with rswarm {version} or newer",
+        "E_LEVEL: service {} would lose settings that this command may not know ({}): repeat the change with rswarm 0.{level} or newer",
         sent.name,
         names(sent, whole)
     ))
