@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-/// Label of a job whose schedule begins no run, as with `suspend` of a CronJob. Its active runs go on.
+/// Label of a job. With the value `true` its schedule begins no run, as with `suspend` of a CronJob. Its active runs go on.
 pub const SUSPENDED_LABEL: &str = "rswarm.suspended";
 
 /// The schedule of a job, and the rules for its runs.

@@ -118,7 +118,11 @@ impl ServiceSpec {
 
     /// Whether this job has a schedule that begins no run.
     pub fn is_suspended(&self) -> bool {
-        self.schedule.is_some() && self.labels.contains_key(super::SUSPENDED_LABEL)
+        self.schedule.is_some()
+            && self
+                .labels
+                .get(super::SUSPENDED_LABEL)
+                .is_some_and(|value| value == "true")
     }
 
     /// The service beside which this job runs one command. Such a job belongs to its stack, but not to the stack's files or history.

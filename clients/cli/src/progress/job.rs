@@ -17,6 +17,9 @@ pub(super) struct Outcome {
 
 /// Says when a job runs next.
 pub(super) fn scheduled(service: &Service) -> String {
+    if service.spec.is_suspended() {
+        return format!("job {} is suspended", service.spec.name);
+    }
     let next = service.job.as_ref().and_then(|job| job.next_at);
     let next = next.map_or_else(String::new, |at| format!(": it runs at {}", at.rfc3339()));
     format!("job {} is scheduled{next}", service.spec.name)

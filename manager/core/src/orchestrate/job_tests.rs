@@ -366,7 +366,12 @@ fn a_suspended_job_ends_its_run_and_begins_others_only_by_hand() {
         sim.admit(admit::run_job(&sim.state, "web", sim.now));
     }
     run(&mut sim, 20);
-    sim.update(|s| s.labels.clear());
+    sim.update(|s| {
+        drop(
+            s.labels
+                .insert(model::spec::SUSPENDED_LABEL.into(), "false".into()),
+        )
+    });
     run(&mut sim, 60);
     assert_eq!((status(&sim).iteration, status(&sim).missed), (4, 0));
 }

@@ -1,5 +1,7 @@
 //! What a deploy does only for clusters and leaders of older releases.
 
+use std::sync::Arc;
+
 use model::spec::{SUSPENDED_LABEL, ServiceMode, ServiceSpec, StackSpec};
 use model::{Level, level_needs};
 use proto::control::Info;
@@ -38,14 +40,29 @@ pub(crate) fn write_jobs(view: &ClusterView, specs: &mut [ServiceSpec]) -> Resul
 
 /// Gives suspended jobs 0 replicas instead, if the cluster cannot suspend a schedule.
 pub(crate) fn write_suspensions(info: &Info, specs: &mut [ServiceSpec]) {
-    if info.level >= Level::SUSPENDED_JOBS.number() {
-        return;
+    if info.level < Level::SUSPENDED_JOBS.number() {
+        specs.iter_mut().for_each(replace_suspension);
     }
-    for spec in specs.iter_mut().filter(|spec| spec.is_suspended()) {
-        if let ServiceMode::ReplicatedJob { completions, .. } = &mut spec.mode {
-            *completions = 0;
-            spec.labels.remove(SUSPENDED_LABEL);
+}
+
+/// Writes the suspended jobs of the deployed files as they were deployed, which may have been below the level.
+pub(crate) fn write_earlier_suspensions(stored: &[Arc<ServiceSpec>], specs: &mut [ServiceSpec]) {
+    for spec in specs {
+        if !stored
+            .iter()
+            .any(|old| old.name == spec.name && old.is_suspended())
+        {
+            replace_suspension(spec);
         }
+    }
+}
+
+fn replace_suspension(spec: &mut ServiceSpec) {
+    if spec.is_suspended()
+        && let ServiceMode::ReplicatedJob { completions, .. } = &mut spec.mode
+    {
+        *completions = 0;
+        spec.labels.remove(SUSPENDED_LABEL);
     }
 }
 
@@ -127,6 +144,7 @@ mod tests {
                 labels: [(SUSPENDED_LABEL.into(), "true".into())].into(),
                 ..ServiceSpec::default()
             }];
+            let mut opened = specs.clone();
             write_suspensions(
                 &Info {
                     level,
@@ -138,6 +156,8 @@ mod tests {
                 (&specs[0].mode, specs[0].is_suspended()),
                 (&mode(completions), is_suspended)
             );
+            write_earlier_suspensions(&specs.clone().map(Arc::new), &mut opened);
+            assert_eq!(opened, specs);
         }
     }
 }
