@@ -104,7 +104,8 @@ pub(super) fn change(
 /// Starts a run of a job now, in addition to its scheduled runs.
 ///
 /// # Errors
-/// [`Refusal`] if the service does not exist or is not a job, or if its concurrency rule forbids another run.
+/// [`Refusal`] if the service does not exist or is not a job, if it has a schedule but no replicas, or if its concurrency rule
+/// forbids another run.
 pub fn run_job(state: &State, reference: &str, now: Timestamp) -> Result<Admitted, Refusal> {
     let key = state.find(Kind::Service, reference)?;
     let Key::Service(id) = key else {
@@ -123,6 +124,11 @@ pub fn run_job(state: &State, reference: &str, now: Timestamp) -> Result<Admitte
     if service.is_stopped {
         let text = format!("job {name} is stopped: start it with `rswarm compose start`");
         return Err(Refusal::new(RefusalKind::InUse, text));
+    }
+    if job::is_scaled_to_zero(&service.spec) {
+        return Err(Refusal::invalid(format!(
+            "job {name} has 0 replicas, so a run would do nothing: run `rswarm service scale {name}=1`, which also resumes its schedule"
+        )));
     }
     if service.is_ended_one_off() {
         crate::allocate::check_ports_free(state, service)?;

@@ -90,6 +90,11 @@ pub(crate) fn completed(state: &State, id: ServiceId, run: u64) -> u32 {
     u32::try_from(slots.len()).unwrap_or(u32::MAX)
 }
 
+/// Whether a scheduled job has no slots. It begins no run, because that would count as completed without any work.
+pub(crate) fn is_scaled_to_zero(spec: &ServiceSpec) -> bool {
+    spec.schedule.is_some() && matches!(spec.mode, ServiceMode::ReplicatedJob { completions: 0, .. })
+}
+
 /// The rule for a run of a job that must start while another run is active.
 pub(crate) fn concurrency(spec: &ServiceSpec) -> Concurrency {
     (spec.schedule.as_ref()).map_or(Concurrency::Forbid, |s| s.concurrency)
@@ -193,7 +198,8 @@ fn fire(scratch: &mut Scratch, id: ServiceId, now: Timestamp, wake: &mut Wake) {
             let due = times.last(first, calendar);
             let deadline = schedule.starting_deadline;
             let late = !deadline.is_zero() && calendar.since(due) > deadline;
-            if job.fire(&times, due) && (late || !begin(scratch, &service, &mut job, Some(due), now)) {
+            let is_due = job.fire(&times, due) && !is_scaled_to_zero(&service.spec);
+            if is_due && (late || !begin(scratch, &service, &mut job, Some(due), now)) {
                 job.missed += 1;
             }
             job.next_at = job.next_unfired(&times, calendar);

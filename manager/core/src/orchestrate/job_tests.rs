@@ -377,6 +377,21 @@ fn a_suspended_job_ends_its_run_and_begins_others_only_by_hand() {
 }
 
 #[test]
+fn a_scheduled_job_without_replicas_begins_no_run() {
+    let mut sim = sim(1);
+    let mut spec = job("exit", 0, 0);
+    spec.schedule = every("* * * * *", Concurrency::Forbid);
+    create(&mut sim, spec);
+    run(&mut sim, 130);
+    assert_eq!((status(&sim).iteration, status(&sim).missed), (0, 0));
+    let refusal = admit::run_job(&sim.state, "web", sim.now).unwrap_err();
+    assert!(refusal.to_string().contains("has 0 replicas"), "{refusal}");
+    sim.scale(1);
+    run(&mut sim, 60);
+    assert_eq!(status(&sim).iteration, 1);
+}
+
+#[test]
 fn parallel_runs_follow_the_rule_of_the_schedule() {
     for (concurrency, image, iterations, active, missed) in [
         (Concurrency::Forbid, "a", 1, 1, 29),
