@@ -27,7 +27,7 @@ pub(super) fn of_schedule(service: &Service, job: &JobStatus, out: &mut Findings
         let summary = format!("Job {name} has missed two runs or more");
         out.add(K::RunsMissed, service_object(service), summary, format!("rswarm service logs --tail 50 {name}"))
             .because(&format!(
-                "run {} has not ended: after `rswarm service update --concurrency replace {name}` the next run ends it, and deploy.run_timeout limits each run",
+                "run {} has not ended: after `rswarm service update --concurrency replace {name}` the next run ends it; then set that option back. deploy.run_timeout limits each run",
                 run.iteration
             ));
     }
