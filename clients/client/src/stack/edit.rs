@@ -371,6 +371,7 @@ impl OpenedStack {
         let earlier = [stored.as_slice(), &view.removed].concat();
         host_paths::place(view, &NoMessages, &mut was, &earlier)?;
         host_paths::place(view, out, &mut is, &earlier)?;
+        levels::write_suspensions(&view.info, &mut was.stack.services);
         levels::write_earlier_suspensions(&stored, &mut was.stack.services);
         levels::write_suspensions(&view.info, &mut is.stack.services);
         let mut stack = change::apply(&was.stack, &is.stack, &self.live)?;

@@ -48,10 +48,8 @@ pub(crate) fn write_suspensions(info: &Info, specs: &mut [ServiceSpec]) {
 /// Writes the suspended jobs of the deployed files as they were deployed, which may have been below the level.
 pub(crate) fn write_earlier_suspensions(stored: &[Arc<ServiceSpec>], specs: &mut [ServiceSpec]) {
     for spec in specs {
-        if !stored
-            .iter()
-            .any(|old| old.name == spec.name && old.is_suspended())
-        {
+        let old = stored.iter().find(|old| old.name == spec.name);
+        if old.is_some_and(|old| old.is_scheduled_without_replicas() && !old.is_suspended()) {
             replace_suspension(spec);
         }
     }
@@ -158,6 +156,15 @@ mod tests {
             );
             write_earlier_suspensions(&specs.clone().map(Arc::new), &mut opened);
             assert_eq!(opened, specs);
+            let mut resumed = opened[0].clone();
+            resumed.labels.clear();
+            for stored in [vec![Arc::new(resumed)], Vec::new()] {
+                write_earlier_suspensions(&stored, &mut opened);
+                assert_eq!(
+                    opened, specs,
+                    "a resumed or removed job is no change of the files"
+                );
+            }
         }
     }
 }
