@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use manager_core::State;
 use model::object::{Listening, SlotKey, Task};
-use model::spec::{ServiceMode, SlotOrder};
+use model::spec::{Life, RestartCondition, ServiceMode, SlotOrder};
 use model::task_state::DesiredState;
 
 pub(super) fn check(state: &State) -> Result<(), String> {
@@ -33,8 +33,16 @@ pub(super) fn check(state: &State) -> Result<(), String> {
             .applied_to(service.rollout_config(), replicas.into());
         let is_one_group = !service.rollout_waits() && config.parallelism >= replicas;
         let stays = |t: &Task| !is_one_group || service.is_current(t);
+        // A task with an identity or with data is no substitute for another one.
+        let can_stand_in = |t: &Task| {
+            t.is_live()
+                && !service.spec.leaves_first(&t.spec)
+                && t.spec.life() == Life::Swarm
+                && t.spec.restart.condition != RestartCondition::None
+        };
         let is_bridged = replicas > 0
             && !service.spec.mode.is_job()
+            && state.tasks_of_service(service.id).any(|t| can_stand_in(t))
             && !state.tasks_of_service(service.id).any(|t| serves(t) && stays(t));
         if slots.len() > replicas as usize + usize::from(is_bridged) && !waits {
             let name = &service.spec.name;
