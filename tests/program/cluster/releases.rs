@@ -275,7 +275,9 @@ impl Upgrade<'_> {
         self.type_with(self.old);
         bed.ok(2, "service update -d --label-add team=blue shop_web")?;
         if self.level < 5 {
-            bed.refused(1, "stack deploy -d -c shop.yml shop", "with rswarm 0.8 or newer")?;
+            for part in ["would lose settings", "with rswarm 0.8 or newer"] {
+                bed.refused(1, "stack deploy -d -c shop.yml shop", part)?;
+            }
         }
         self.type_with(Path::new(NEW));
         prints(bed, 1, routes, "shop_web")?;

@@ -28,7 +28,7 @@ const OPTIONAL: [(&str, bool); 13] = [
 const OLD_NETWORKS: u32 = 1 << 31;
 /// The bit for a request that turns off the label of SELinux, which no container has.
 const NO_LABEL: u32 = 1 << 30;
-/// The bit for a request with `Init: false`, which answers otherwise leave out. Ansible would change such a service at each run.
+/// The bit for a request with `Init: false`, which the leader does not store if an update adds nothing else. Ansible would repeat that update at each run.
 const NO_INIT: u32 = 1 << 29;
 
 const SELINUX: &str = "/TaskTemplate/ContainerSpec/Privileges/SELinuxContext";
