@@ -59,7 +59,12 @@ const FIELDS: &[(&str, &str, FieldRule)] = &[
     (JOB, "ttlSecondsAfterFinished", Unneeded),
     (
         JOB,
-        "completionMode=NonIndexed podFailurePolicy successPolicy backoffLimitPerIndex maxFailedIndexes managedBy",
+        "completionMode=NonIndexed",
+        Refused("the pods of a Job get no index, so write a Job for each index"),
+    ),
+    (
+        JOB,
+        "podFailurePolicy successPolicy backoffLimitPerIndex maxFailedIndexes managedBy",
         REMOVE,
     ),
     (
