@@ -281,7 +281,7 @@ fn last_serving_slot(
     let task = live().find(|t| !will_stop(t) && port_wait::is_up(state, service, t, now))?;
     let stays = !wanted.contains(&task.slot)
         && !recreate::has_phases(state, service)
-        && even_out::is_anonymous(service, &task.spec)
+        && even_out::can_stand_in(service, &task.spec)
         && !live().any(|t| wanted.contains(&t.slot) && t.lacks_node());
     stays.then_some(task.slot)
 }

@@ -41,14 +41,14 @@ pub(crate) fn mark_moves(scratch: &mut Scratch) -> BTreeSet<ServiceId> {
 
 /// Whether a task with this spec can move without a loss.
 fn is_interchangeable(service: &Service, task: &TaskSpec) -> bool {
-    is_anonymous(service, task)
+    can_stand_in(service, task)
         && task
             .mounts()
             .all(|mount| mount.read_only || matches!(mount.kind, MountKind::Tmpfs(_)))
 }
 
 /// Whether a task with this spec can stand in for any other one of its service.
-pub(super) fn is_anonymous(service: &Service, task: &TaskSpec) -> bool {
+pub(super) fn can_stand_in(service: &Service, task: &TaskSpec) -> bool {
     // A container of Compose keeps its files, and a task without restarts must not repeat its work.
     !service.spec.leaves_first(task)
         && !task.containers().any(template::uses_slot)
