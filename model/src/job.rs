@@ -14,8 +14,8 @@ pub struct JobStatus {
     pub iteration: u64,
     /// Active runs of the job and its last ended runs, oldest first.
     pub runs: Vec<JobRun>,
-    /// Time of the next scheduled run; absent: the schedule plans no more runs. The log entry that starts or skips a
-    /// run also writes the next time, so that no run starts twice.
+    /// Next time of the schedule; absent: it has no more. The log entry that starts or skips a run also writes the next time, so
+    /// that no run starts twice. It also moves on while the job rests: an older leader would not set it again at a scaling.
     pub next_at: Option<Timestamp>,
     /// Number of scheduled runs that were skipped, because another run was active or the starting deadline had passed.
     pub missed: u64,

@@ -109,7 +109,7 @@ pub fn service(s: &Service, networks: &[Arc<Network>]) -> Value {
         })),
         "Stopped": s.is_stopped.then_some(true),
         "Asleep": s.is_asleep.then_some(true),
-        "JobStatus": s.job.as_ref().map(job),
+        "JobStatus": s.job.as_ref().map(|status| job(status, s.next_run())),
         "Endpoint": {
             "Spec": endpoint::shown(&s.spec.endpoint),
             "Ports": shown_ports(&s.endpoint.ports),
@@ -125,12 +125,12 @@ pub fn service(s: &Service, networks: &[Arc<Network>]) -> Value {
 }
 
 /// Returns the status of a job as the field `JobStatus` of the Docker API, with the recent runs of the job.
-fn job(job: &JobStatus) -> Value {
+fn job(job: &JobStatus, next_run: Option<Timestamp>) -> Value {
     let when = |at: Option<Timestamp>| at.map(Timestamp::rfc3339);
     json!({
         "JobIteration": {"Index": job.iteration},
         "LastExecution": when(job.runs.last().map(|r| r.started_at)),
-        "NextExecution": when(job.next_at),
+        "NextExecution": when(next_run),
         "Missed": job.missed,
         "Runs": job.runs.iter().map(|r| json!({
             "Run": r.iteration, "State": r.state.as_str(), "DueAt": when(r.due_at), "StartedAt": when(Some(r.started_at)),

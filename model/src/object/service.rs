@@ -140,6 +140,12 @@ impl Service {
         self.spec.one_off_of().is_some() && last.is_some_and(|run| run.ended_at.is_some())
     }
 
+    /// When the schedule of this job begins the next run; `None` without a schedule, or while the job rests or is stopped.
+    pub fn next_run(&self) -> Option<Timestamp> {
+        let is_active = !self.is_stopped && !self.spec.is_resting();
+        self.job.as_ref()?.next_at.filter(|_| is_active)
+    }
+
     /// Creates a service without rollouts, runs, ports and addresses.
     pub fn new(id: ServiceId, meta: Meta, spec: ServiceSpec) -> Self {
         Self {

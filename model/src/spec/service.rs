@@ -116,7 +116,17 @@ impl ServiceSpec {
             && (self.mode.is_job() || has_completed || others.any(|other| other.awaits(&self.name)))
     }
 
-    /// Whether this job has a schedule that begins no run.
+    /// Whether the schedule of this job begins no run, because it is suspended or the job has no replicas.
+    pub fn is_resting(&self) -> bool {
+        self.is_suspended() || self.is_scheduled_without_replicas()
+    }
+
+    /// Whether this job has a schedule but no slots. A run would count as completed without any work.
+    pub fn is_scheduled_without_replicas(&self) -> bool {
+        self.schedule.is_some() && matches!(self.mode, ServiceMode::ReplicatedJob { completions: 0, .. })
+    }
+
+    /// Whether a label suspends the schedule of this job.
     pub fn is_suspended(&self) -> bool {
         self.schedule.is_some()
             && self

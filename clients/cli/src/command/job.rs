@@ -120,13 +120,12 @@ pub(crate) async fn run(client: &Client, service: &str) -> Result<(), Fail> {
 pub(crate) fn times(service: &Service) -> (String, String) {
     let job = service.job.as_ref();
     let last = job.and_then(|j| j.runs.last());
-    let next = job.and_then(|j| j.next_at);
-    (
-        last.map_or(String::new(), |r| time::ago(r.started_at.0)),
-        next.map_or(String::new(), |at| {
-            format!("in {}", format_seconds(time::now(), at))
-        }),
-    )
+    let next = match service.next_run() {
+        Some(at) => format!("in {}", format_seconds(time::now(), at)),
+        None if service.spec.is_resting() => "suspended".to_owned(),
+        None => String::new(),
+    };
+    (last.map_or(String::new(), |r| time::ago(r.started_at.0)), next)
 }
 
 /// Formats the time between two timestamps, in whole seconds.

@@ -152,8 +152,10 @@ fn mode(sheet: &mut Sheet, s: &Service) {
         sheet.line(" Schedule", &schedule.cron);
         sheet.line("  Time Zone", zone);
         sheet.line("  Concurrency", schedule.concurrency.as_str());
-        if let Some(at) = s.job.as_ref().and_then(|job| job.next_at) {
+        if let Some(at) = s.next_run() {
             sheet.line("  Next Run", at.rfc3339());
+        } else if s.spec.is_resting() {
+            sheet.line("  Next Run", "suspended");
         }
     }
 }

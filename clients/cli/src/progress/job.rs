@@ -17,10 +17,10 @@ pub(super) struct Outcome {
 
 /// Says when a job runs next.
 pub(super) fn scheduled(service: &Service) -> String {
-    if service.spec.is_suspended() {
+    if service.spec.is_resting() {
         return format!("job {} is suspended", service.spec.name);
     }
-    let next = service.job.as_ref().and_then(|job| job.next_at);
+    let next = service.next_run();
     let next = next.map_or_else(String::new, |at| format!(": it runs at {}", at.rfc3339()));
     format!("job {} is scheduled{next}", service.spec.name)
 }

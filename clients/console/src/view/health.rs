@@ -85,6 +85,9 @@ impl CountedService {
                 Some(RunState::Active) => (Tone::Busy, "Running"),
                 Some(RunState::Completed) => (Tone::Good, "Completed"),
                 Some(RunState::Failed) => (Tone::Idle, "Run failed"),
+                Some(RunState::Replaced) | None if self.service.spec.is_resting() => {
+                    (Tone::Idle, "Suspended")
+                }
                 Some(RunState::Replaced) | None => (Tone::Idle, "Scheduled"),
             };
         }

@@ -43,7 +43,6 @@ pub(crate) fn head(service: &Service, rights: &Rights, tab: &str) -> Markup {
 /// The state of a service, and its main settings.
 pub(crate) fn summary(counted: &CountedService, now: Timestamp) -> Markup {
     let (service, (tone, word)) = (&counted.service, counted.health());
-    let next_run = service.job.as_ref().and_then(|job| job.next_at);
     let state = [
         ("State", badge(tone, &word)),
         (
@@ -56,7 +55,7 @@ pub(crate) fn summary(counted: &CountedService, now: Timestamp) -> Markup {
         ),
         (
             "Next run",
-            html! { @if let Some(at) = next_run { (super::parts::ahead(at, now)) } },
+            html! { @if let Some(at) = service.next_run() { (super::parts::ahead(at, now)) } @else if service.spec.is_resting() { "suspended" } },
         ),
         ("Reachable at", html! { (lists::addresses(service)) }),
     ];

@@ -67,7 +67,7 @@ pub(super) fn change(
 ) -> Result<(), Refusal> {
     let other = !spec.task.runs_like(&service.spec.task) || !endpoint.has_host_ports_of(&service.endpoint);
     let mut status = service.job.clone().unwrap_or_default();
-    if spec.schedule != service.spec.schedule || spec.is_suspended() != service.spec.is_suspended() {
+    if spec.schedule != service.spec.schedule {
         status.next_at = job::next_of(scratch, &spec, now).map_err(|e| at(&spec, &e))?;
         if scratch.level() >= Level::FIRED_TIMES {
             // One of the two clocks may be ahead.
@@ -125,9 +125,9 @@ pub fn run_job(state: &State, reference: &str, now: Timestamp) -> Result<Admitte
         let text = format!("job {name} is stopped: start it with `rswarm compose start`");
         return Err(Refusal::new(RefusalKind::InUse, text));
     }
-    if job::is_scaled_to_zero(&service.spec) {
+    if service.spec.is_scheduled_without_replicas() {
         return Err(Refusal::invalid(format!(
-            "job {name} has 0 replicas, so a run would do nothing: run `rswarm service scale {name}=1`, which also resumes its schedule"
+            "job {name} has 0 replicas, so a run would do nothing: run `rswarm service scale {name}=1`. Its schedule then begins runs too, unless it is suspended"
         )));
     }
     if service.is_ended_one_off() {

@@ -54,7 +54,7 @@ pub(crate) fn begins(state: &State, spec: &ServiceSpec, now: Timestamp) -> Resul
     Ok(Some(job))
 }
 
-/// The next time at which the schedule of a job starts a run; `None` if the job has no schedule, or a suspended one.
+/// The next time of a job's schedule; `None` if the job has no schedule.
 ///
 /// # Errors
 /// A text for the user that describes the problem with the schedule. A schedule that never starts a run is an error,
@@ -69,7 +69,7 @@ pub(crate) fn next_of(
     };
     let calendar = calendar_offset(state).calendar(now);
     let next = cron::next_run(&schedule.cron, &schedule.timezone, calendar)?;
-    Ok((!spec.is_suspended()).then_some(next))
+    Ok(Some(next))
 }
 
 /// The offset of the calendar that jobs follow. Without the record of fired times, a job could not come back from a leap ahead.
@@ -88,11 +88,6 @@ pub(crate) fn completed(state: &State, id: ServiceId, run: u64) -> u32 {
         .filter(|t| t.iteration == run && t.status.state == TaskState::Complete);
     let slots: BTreeSet<SlotKey> = done.map(|t| t.slot).collect();
     u32::try_from(slots.len()).unwrap_or(u32::MAX)
-}
-
-/// Whether a scheduled job has no slots. It begins no run, because that would count as completed without any work.
-pub(crate) fn is_scaled_to_zero(spec: &ServiceSpec) -> bool {
-    spec.schedule.is_some() && matches!(spec.mode, ServiceMode::ReplicatedJob { completions: 0, .. })
 }
 
 /// The rule for a run of a job that must start while another run is active.
@@ -173,7 +168,7 @@ pub(super) fn drive(
 
 /// Starts the run that is due by the schedule. The same log entry stores the time of the next run, so that no run
 /// starts twice. If several runs were missed, only the last one starts. After the calendar was set back, the next run is the
-/// first one that has not fired.
+/// first one that has not fired. A resting job only moves its time on.
 fn fire(scratch: &mut Scratch, id: ServiceId, now: Timestamp, wake: &mut Wake) {
     let Some(service) = scratch.service(id).cloned() else {
         return;
@@ -198,7 +193,7 @@ fn fire(scratch: &mut Scratch, id: ServiceId, now: Timestamp, wake: &mut Wake) {
             let due = times.last(first, calendar);
             let deadline = schedule.starting_deadline;
             let late = !deadline.is_zero() && calendar.since(due) > deadline;
-            let is_due = job.fire(&times, due) && !is_scaled_to_zero(&service.spec);
+            let is_due = job.fire(&times, due) && !service.spec.is_resting();
             if is_due && (late || !begin(scratch, &service, &mut job, Some(due), now)) {
                 job.missed += 1;
             }

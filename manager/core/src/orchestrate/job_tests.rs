@@ -358,7 +358,7 @@ fn a_suspended_job_ends_its_run_and_begins_others_only_by_hand() {
                 .insert(model::spec::SUSPENDED_LABEL.into(), "true".into()),
         )
     });
-    assert_eq!(status(&sim).next_at, None);
+    assert_eq!(web(&sim).next_run(), None);
     for iteration in [1, 2] {
         run(&mut sim, 130);
         assert_eq!((last(&sim).state, last(&sim).completed), (RunState::Completed, 2));
@@ -384,9 +384,11 @@ fn a_scheduled_job_without_replicas_begins_no_run() {
     create(&mut sim, spec);
     run(&mut sim, 130);
     assert_eq!((status(&sim).iteration, status(&sim).missed), (0, 0));
+    assert_eq!(web(&sim).next_run(), None);
     let refusal = admit::run_job(&sim.state, "web", sim.now).unwrap_err();
     assert!(refusal.to_string().contains("has 0 replicas"), "{refusal}");
     sim.scale(1);
+    assert!(web(&sim).next_run() > Some(sim.now));
     run(&mut sim, 60);
     assert_eq!(status(&sim).iteration, 1);
 }

@@ -256,7 +256,7 @@ fn settle(
 ) -> bool {
     let is_settled = cluster.run(budget, ids);
     for job in services.iter().filter(|service| service.spec.schedule.is_some()) {
-        // A refusal means that a run is active, which serves as well.
+        // A refusal means that a run is active, which serves as well, or that the job has no replicas.
         if let Ok(run) = admit::run_job(cluster.state(), &job.spec.name, cluster.now()) {
             cluster.apply(run.txn);
         }

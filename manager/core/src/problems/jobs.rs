@@ -22,7 +22,7 @@ pub(super) fn of_schedule(service: &Service, job: &JobStatus, out: &mut Findings
     };
     let began = run.started_at.max(run.due_at.unwrap_or_default());
     let second = times.next(began).and_then(|first| times.next(first));
-    if second.is_some() && job.next_at > second {
+    if second.is_some() && service.next_run() > second {
         let name = &service.spec.name;
         let summary = format!("Job {name} has missed two runs or more");
         out.add(K::RunsMissed, service_object(service), summary, format!("rswarm service logs --tail 50 {name}"))
