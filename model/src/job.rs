@@ -62,7 +62,7 @@ pub enum RunState {
     Completed,
     /// At least one slot of the run failed and gets no more restarts.
     Failed,
-    /// The run was ended because a newer run replaced it.
+    /// The run was ended early: by a newer run, by a stop of the job, or by scaling a scheduled job to 0.
     Replaced,
 }
 

@@ -102,7 +102,11 @@ impl<'a> ServiceView<'a> {
     pub fn standing(&self) -> ServiceStanding<'a> {
         let service = self.service;
         if service.is_stopped {
-            return ServiceStanding::Stopped;
+            let newest = service.job.as_ref().and_then(|job| job.runs.last());
+            return match newest.filter(|run| self.awaits_scheduled_run && run.state != RunState::Completed) {
+                Some(run) => ServiceStanding::Failed(ServiceFault::Run(run)),
+                None => ServiceStanding::Stopped,
+            };
         }
         if service.spec.mode.is_job() {
             return self.of_job();

@@ -45,7 +45,10 @@ pub(super) fn ending(service: &Service, run: &JobRun) -> String {
             "job failed: {completed} completed, {} failed for good{late}",
             run.failed
         ),
-        RunState::Replaced => "another run took its place".into(),
+        RunState::Replaced => {
+            "the run was ended early: a newer run took its place, or the job was stopped or scaled to 0"
+                .into()
+        }
     }
 }
 

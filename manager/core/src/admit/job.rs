@@ -126,8 +126,12 @@ pub fn run_job(state: &State, reference: &str, now: Timestamp) -> Result<Admitte
         return Err(Refusal::new(RefusalKind::InUse, text));
     }
     if service.spec.is_scheduled_without_replicas() {
+        let effect = match service.spec.is_suspended() {
+            true => "",
+            false => ", which also resumes its schedule",
+        };
         return Err(Refusal::invalid(format!(
-            "job {name} has 0 replicas, so a run would do nothing: run `rswarm service scale {name}=1`. Its schedule then begins runs too, unless it is suspended"
+            "job {name} has 0 replicas, so a run would do nothing: run `rswarm service scale {name}=1`{effect}"
         )));
     }
     if service.is_ended_one_off() {

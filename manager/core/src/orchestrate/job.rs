@@ -449,7 +449,9 @@ fn settle(
     let Some(mut result) = found.cloned() else { return };
     if over {
         result.ended_at = result.ended_at.or(Some(now));
-        result.state = if failed == 0 {
+        result.state = if service.spec.is_scheduled_without_replicas() {
+            RunState::Replaced
+        } else if failed == 0 {
             RunState::Completed
         } else {
             RunState::Failed

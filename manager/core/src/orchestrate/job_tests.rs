@@ -6,6 +6,7 @@ use model::Level;
 use model::job::JobRun;
 use model::object::{Availability, Object};
 use model::spec::{RUNS_ACTIVE_MAX, RestartCondition, Schedule, UpdateConfig};
+use model::standing::{ServiceStanding, ServiceView};
 
 use super::*;
 use crate::admit;
@@ -386,11 +387,38 @@ fn a_scheduled_job_without_replicas_begins_no_run() {
     assert_eq!((status(&sim).iteration, status(&sim).missed), (0, 0));
     assert_eq!(web(&sim).next_run(), None);
     let refusal = admit::run_job(&sim.state, "web", sim.now).unwrap_err();
-    assert!(refusal.to_string().contains("has 0 replicas"), "{refusal}");
+    assert!(refusal.to_string().contains("resumes its schedule"), "{refusal}");
     sim.scale(1);
     assert!(web(&sim).next_run() > Some(sim.now));
     run(&mut sim, 60);
     assert_eq!(status(&sim).iteration, 1);
+}
+
+#[test]
+fn a_stop_fails_only_the_command_that_awaits_the_run() {
+    let mut sim = sim(1);
+    create(&mut sim, job("a", 1, 1));
+    run(&mut sim, 5);
+    let made = admit::switch_services(&sim.state, &["web".to_owned()], admit::Switch::Stop, sim.now);
+    sim.admit(made);
+    let mut view = ServiceView::since(web(&sim), Vec::new(), sim.now);
+    assert!(matches!(view.standing(), ServiceStanding::Stopped));
+    view.awaits_scheduled_run = true;
+    assert!(matches!(view.standing(), ServiceStanding::Failed(_)));
+}
+
+#[test]
+fn a_scheduled_run_that_loses_all_replicas_has_not_completed() {
+    let mut sim = sim(1);
+    let mut spec = job("a", 1, 1);
+    spec.schedule = every("* * * * *", Concurrency::Forbid);
+    create(&mut sim, spec);
+    run(&mut sim, 70);
+    assert_eq!(processes(&sim, 1), 1);
+    sim.scale(0);
+    run(&mut sim, 10);
+    let states = Vec::from_iter(status(&sim).runs.iter().map(|run| run.state));
+    assert_eq!((states, processes(&sim, 1)), (vec![RunState::Replaced], 0));
 }
 
 #[test]
