@@ -164,6 +164,30 @@ fn no_deps_drops_only_a_dependency_that_does_not_hold() {
 }
 
 #[test]
+fn no_deps_keeps_a_dependency_that_has_just_restarted() {
+    let (mut sim, mut front) = (sim(), spec("v1", 1));
+    front.name = "front".into();
+    front.task.depends_on.push(Dependency {
+        service: "web".into(),
+        ..Dependency::default()
+    });
+    let mut web = spec("v1", 1);
+    web.task.available_at_start = true;
+    up(&mut sim, &[web, front.clone()]);
+    let made = switch_services(&sim.state, &["web".to_owned()], Switch::RestartAlone, sim.now);
+    sim.admit(made);
+    sim.run(3);
+    assert!(sim.state.services().any(|s| s.is_between_specs()));
+    let starts = Starts {
+        kept: vec!["web".into()],
+        skips_dependencies: true,
+        ..Starts::default()
+    };
+    deploy(&mut sim, &[front], starts);
+    assert!(sim.tasks("front").iter().all(|t| t.spec.depends_on.len() == 1));
+}
+
+#[test]
 fn a_stopped_service_of_any_mode_starts_with_its_newest_spec() {
     for mode in [
         ServiceMode::Replicated { replicas: 2 },

@@ -328,7 +328,8 @@ fn check_not_changing(
 
 /// Whether a dependency is deployed, and would hold back neither a task nor a rollout.
 pub(crate) fn holds(state: &State, dependency: &Dependency) -> bool {
-    named(state, &dependency.service).is_some_and(|s| !s.is_stopped && !s.is_between_specs())
+    let is_settled = |s: &Service| !s.is_between_specs() || begun::has_reached_all_slots(state, s);
+    named(state, &dependency.service).is_some_and(|s| !s.is_stopped && is_settled(s))
         && check(state, dependency).is_ok()
 }
 
