@@ -87,6 +87,8 @@ pub(super) struct LogStreamPlan {
     /// Earliest time of the next stream to a node.
     retry_at: BTreeMap<NodeId, u64>,
     read: BTreeMap<TaskId, ReadPosition>,
+    /// The tasks that had started at the first actions. `tail` limits only their logs, because all lines of the others are new.
+    earlier: Option<BTreeSet<TaskId>>,
     /// Whether the service gets no further tasks.
     closed: bool,
     /// The time after which no new lines are awaited.
@@ -106,6 +108,7 @@ impl LogStreamPlan {
             warned: BTreeSet::new(),
             retry_at: BTreeMap::new(),
             read: BTreeMap::new(),
+            earlier: None,
             closed: false,
             end_ms: None,
         }
@@ -238,6 +241,9 @@ impl LogStreamPlan {
             .values()
             .flat_map(|s| s.tasks.keys().copied())
             .collect();
+        let started = self.tasks.iter().filter(|(_, task)| task.started);
+        self.earlier
+            .get_or_insert_with(|| started.map(|(id, _)| *id).collect());
         let mut wanted: BTreeMap<NodeId, Vec<TaskId>> = BTreeMap::new();
         // Any node may have kept logs. Only the first streams ask for them, because all later tasks are known.
         if !self.query.kept_of.is_empty() {
@@ -265,7 +271,14 @@ impl LogStreamPlan {
                     self.finished.extend(tasks);
                 }
             } else if self.retry_at.get(&node).is_none_or(|until| *until <= now_ms) {
-                actions.push(self.open(node, &tasks));
+                // A request has one `tail` for all its tasks.
+                let is_cut = |id: &TaskId| self.query.tail.is_some() && !self.is_later(*id);
+                let (cut, whole): (Vec<TaskId>, Vec<TaskId>) = tasks.iter().copied().partition(is_cut);
+                if cut.is_empty() || whole.is_empty() {
+                    actions.push(self.open(node, &tasks));
+                } else {
+                    actions.extend([self.open(node, &cut), self.open(node, &whole)]);
+                }
             }
         }
         self.query.kept_of.clear();
@@ -293,6 +306,10 @@ impl LogStreamPlan {
         self.streams.is_empty() && (self.closed || !self.query.follow) && !self.tasks.iter().any(pending)
     }
 
+    fn is_later(&self, id: TaskId) -> bool {
+        self.earlier.as_ref().is_some_and(|all| !all.contains(&id))
+    }
+
     fn open(&mut self, node: NodeId, tasks: &[TaskId]) -> Action {
         let position = |id: &TaskId| self.read.get(id).copied().unwrap_or_default();
         let positions = tasks.iter().map(|id| (*id, (position(id), 0)));
@@ -312,6 +329,9 @@ impl LogStreamPlan {
             // drops the repeated lines of the other tasks.
             let earliest = tasks.iter().map(|id| position(id).time_ns).min().unwrap_or(0);
             request.since_ns = request.since_ns.max(earliest);
+            request.tail = None;
+        }
+        if tasks.iter().any(|id| self.is_later(*id)) {
             request.tail = None;
         }
         let stream = self.next;
@@ -567,6 +587,23 @@ mod tests {
         plan.stream_ended(0, Ok(()), 4);
         plan.stream_ended(1, Ok(()), 4);
         assert!(plan.is_complete());
+    }
+
+    #[test]
+    fn only_the_logs_from_before_the_command_are_cut_to_their_last_lines() {
+        let tails = |plan: &mut LogStreamPlan, now_ms| {
+            Vec::from_iter(plan.next_actions(now_ms).into_iter().map(|action| match action {
+                Action::Open { request, .. } => request.tail,
+                Action::Warn(text) => panic!("{text}"),
+            }))
+        };
+        let mut plan = plan(true);
+        assert_eq!(tails(&mut plan, 0), [Some(5), Some(5)]);
+        plan.update_task(TaskId(22), task(22, false));
+        assert_eq!(tails(&mut plan, 0), [None]);
+        plan.stream_ended(1, Ok(()), 0);
+        plan.update_task(TaskId(23), task(23, false));
+        assert_eq!(tails(&mut plan, RETRY_MS), [Some(5), None]);
     }
 
     #[test]
