@@ -248,7 +248,21 @@ impl<'a> ContentsChoice<'a> {
         }
     }
 
-    /// The chosen line, and the source for each of `names` that takes part: a backup concerns only the volumes with backups.
+    /// Whether a volume was created after a snapshot on its home that covers several of the group `names`. If the snapshot covers only
+    /// one, `--only` restores all of it.
+    fn has_joined_later(&self, name: &str, names: &[String], line: &SavedVolume) -> bool {
+        let is_younger = |name: &str| {
+            (self.state.volume(name))
+                .is_some_and(|own| own.home == line.node && own.meta.created_at > line.at)
+        };
+        let covered = names
+            .iter()
+            .filter(|own| !is_younger(own) && self.twin(own, line).is_some());
+        is_younger(name) && self.twin(name, line).is_none() && covered.count() > 1
+    }
+
+    /// The chosen line, and the source for each of `names` that takes part: a backup concerns only the volumes with backups, and a
+    /// snapshot only those that existed at its time.
     fn sources(
         &self,
         names: &[String],
@@ -284,7 +298,7 @@ impl<'a> ContentsChoice<'a> {
             let backup = places.remove(name).filter(|_| line.node.is_none());
             match &backup {
                 Some(backup) => protection::check_secret(self.state, name, backup)?,
-                None if line.node.is_none() => continue,
+                None if line.node.is_none() || self.has_joined_later(name, names, line) => continue,
                 None => {}
             }
             let Some(own) = self.twin(name, line) else {
