@@ -138,9 +138,7 @@ impl KnownRelease {
             content.values.extend(earlier);
         }
         let passwords = BTreeMap::from_iter(reply.passwords.into_iter().map(|spec| (spec.name, spec.data)));
-        for object in &mut content.objects {
-            object.set_secrets(stack, &passwords);
-        }
+        set_passwords(&mut content.objects, (stack, &release.parts), passwords.clone());
         Ok(Self {
             index: None,
             is_stored,
@@ -280,9 +278,7 @@ impl KnownRelease {
         if past == ChartPast::Unknown {
             objects.extend(fresh);
         }
-        objects
-            .iter_mut()
-            .for_each(|object| object.set_secrets(stack, &values));
+        set_passwords(objects, (stack, &self.release.parts), values);
         let revision = if past == ChartPast::None {
             0
         } else {
@@ -298,6 +294,43 @@ impl KnownRelease {
             },
         )
     }
+}
+
+/// Gives the Secrets among `objects` these `values`, by the names of their secrets.
+///
+/// A key that no pod uses is none of the stack's `parts`, so the cluster has its value only inside the secrets that quote it. It takes
+/// its value from there. Otherwise `lookup` would give the chart a password that the data has never had.
+fn set_passwords(
+    objects: &mut [StoredObject],
+    (stack, parts): (&str, &[String]),
+    mut values: BTreeMap<String, Vec<u8>>,
+) {
+    let stored = BTreeMap::from_iter(objects.iter().flat_map(|own| own.secrets(stack)));
+    let changes = values
+        .iter()
+        .filter_map(|(name, is)| Some((stored.get(name).filter(|was| *was != is)?, is)));
+    let changes = Vec::from_iter(changes);
+    let unused = stored
+        .iter()
+        .filter(|(name, _)| !parts.contains(name) && !values.contains_key(*name));
+    let found = Vec::from_iter(unused.filter_map(|(name, part)| {
+        let value = changes.iter().find_map(|(was, is)| in_place_of(part, was, is))?;
+        Some((name.clone(), value))
+    }));
+    values.extend(found);
+    for object in objects {
+        object.set_secrets(stack, &values);
+    }
+}
+
+/// What the text `is` has wherever the text `was` has `part`. Absent if they also differ in other places.
+fn in_place_of(part: &[u8], was: &[u8], is: &[u8]) -> Option<Vec<u8>> {
+    let [part, was, is] = [part, was, is].map(|bytes| std::str::from_utf8(bytes).ok());
+    let (part, was, is) = (part.filter(|part| part.len() >= QUOTED_BYTES_MIN)?, was?, is?);
+    let around = Vec::from_iter(was.split(part));
+    let length = (is.len().checked_sub(around.concat().len())?).checked_div(around.len() - 1)?;
+    let value = is.strip_prefix(around[0])?.get(..length)?;
+    (around.join(value) == is).then(|| value.into())
 }
 
 /// The values that the user has given to the charts of a stack, as JSON, by the names of the charts.

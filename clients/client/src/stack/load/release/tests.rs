@@ -119,6 +119,44 @@ fn with_helm_a_password_that_only_lookup_keeps_is_inherited() {
 }
 
 #[test]
+fn with_helm_an_unused_password_has_the_value_that_a_kept_secret_quotes() {
+    let mut life = ChartLife::new();
+    let template = r#"
+{{- $found := lookup "v1" "Secret" .Release.Namespace "db" }}
+{{- $root := dig "data" "root" (randAlpha 20 | b64enc) $found | b64dec }}
+apiVersion: v1
+kind: Secret
+metadata: {name: db}
+stringData: {root: {{ $root }}, url: "db://ann:{{ $root }}@db"}
+"#;
+    std::fs::write(life.folder.path().join("templates/all.yaml"), template).unwrap();
+    life.up("", EarlierValues::Replaceable, &[]);
+    life.reply.passwords.push(SecretSpec {
+        name: "shop_db.url".into(),
+        data: "db://ann:earlier@db".into(),
+        ..SecretSpec::default()
+    });
+    let next = life.up("", EarlierValues::Replaceable, &[]);
+    assert_eq!(passwords(&next), [b"earlier"; 2]);
+}
+
+#[test]
+fn a_quoted_value_is_found_only_if_nothing_else_differs() {
+    for (part, was, is, wanted) in [
+        ("secret", "secret", "other", Some("other")),
+        ("secret", "a=secret b=secret", "a=x!y b=x!y", Some("x!y")),
+        ("secret", "a=secret b=secret", "a=one b=two", None),
+        ("secret", "db://secret@db", "db://other@cache", None),
+        ("secret", "db://other@db", "db://third@db", None),
+        ("secret", "db://secret@db", "ü", None),
+        ("ann", "db://ann@db", "db://bob@db", None),
+    ] {
+        let found = in_place_of(part.as_bytes(), was.as_bytes(), is.as_bytes());
+        assert_eq!(found.as_deref(), wanted.map(str::as_bytes), "{was} {is}");
+    }
+}
+
+#[test]
 fn with_helm_a_dropped_password_is_inherited_although_no_install_makes_one_up() {
     for fallback in [
         r#"(required "give root" .Values.root)"#,
