@@ -365,10 +365,11 @@ fn had_no_place(service: &Service, tasks: &SlotTasks) -> bool {
     let old = tasks.iter().rev().find(|t| !service.is_current(t));
     let has_run = |t: &Arc<Task>| service.is_current(t) && t.running_at.is_some();
     let is_replaced = tasks.iter().all(|t| service.is_current(t) || !t.is_live());
-    // A canary must have run, or the promotion would spread an untried spec.
-    let needs_no_run = service.canary_split().is_none_or(|split| split.is_aborted)
-        && old.or(tasks.first()).is_some_and(|t| t.node.is_none());
-    is_replaced && has_no_place(tasks) && (needs_no_run || tasks.iter().any(has_run))
+    // A canary must run, or the promotion would spread an untried spec.
+    is_replaced
+        && service.canary_split().is_none_or(|split| split.is_aborted)
+        && has_no_place(tasks)
+        && (old.or(tasks.first()).is_some_and(|t| t.node.is_none()) || tasks.iter().any(has_run))
 }
 
 fn too_many_failed(status: &UpdateStatus, config: &UpdateConfig) -> bool {

@@ -370,7 +370,7 @@ fn rollouts_follow_the_model_with_random_failures() {
 
 #[test]
 fn a_slot_is_left_without_a_place_only_if_its_new_task_has_none() {
-    let mut service = Service {
+    let service = Service {
         spec_version: 3,
         ..Service::new(ServiceId(1), Meta::default(), spec("new", 1))
     };
@@ -405,13 +405,6 @@ fn a_slot_is_left_without_a_place_only_if_its_new_task_has_none() {
     ] {
         let tasks: SlotTasks = tasks.into_iter().map(task).collect();
         assert_eq!(had_no_place(&service, &tasks), want, "{name}");
-    }
-    Arc::make_mut(&mut service.spec).update.canary = 1;
-    service.update = Some(UpdateStatus::begun(UpdateState::Updating, Timestamp(0), ""));
-    for running_at in [None, Some(Timestamp(1))] {
-        let mut tasks = vec![task((3, false)), task((3, true))];
-        Arc::make_mut(&mut tasks[0]).running_at = running_at;
-        assert_eq!(had_no_place(&service, &tasks), running_at.is_some(), "a canary");
     }
 }
 

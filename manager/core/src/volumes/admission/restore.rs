@@ -132,6 +132,21 @@ impl<'a> ContentsChoice<'a> {
             .lacks(name, what, &way_out)
     }
 
+    /// The refusal for a volume of the group `names` that lacks the contents of `line`. The volumes that have them must go back together.
+    fn lacks_twin(&self, name: &str, names: &[String], line: &SavedVolume) -> Refusal {
+        let what = format!("contents {} of the same point in time", line.id);
+        let covered = Vec::from_iter(names.iter().filter(|own| self.twin(own, line).is_some()));
+        if covered.len() < 2 {
+            return self.lacks(name, &what);
+        }
+        let way_out = format!(
+            "choose an ID from `rswarm volume history {name}`. To restore the others without it, stop their services, and run {:.2000}",
+            commands_one_by_one(covered.into_iter(), &line.id)
+        );
+        let history = self.histories.get(name).cloned().unwrap_or_default();
+        history.lacks(name, &what, &way_out)
+    }
+
     /// The line of a volume with the same contents as `line`, in the same place.
     fn twin(&self, name: &str, line: &SavedVolume) -> Option<&'a SavedVolume> {
         // A backup that was repeated after a crash can have one ID for two points in time.
@@ -157,16 +172,10 @@ impl<'a> ContentsChoice<'a> {
         if others.is_empty() {
             return Ok(());
         }
-        let commands = Vec::from_iter(
-            names
-                .iter()
-                .chain(&others)
-                .map(|own| format!("`rswarm volume restore --only {own} {id}`")),
-        );
         Err(Refusal::invalid(format!(
             "volume {name} was not restored, because {id} also covers {:.500}, and no service uses these volumes together now. For one point in time, run {:.2000}",
             others.join(", "),
-            commands.join(" and ")
+            commands_one_by_one(names.iter().chain(&others), id)
         )))
     }
 
@@ -248,21 +257,7 @@ impl<'a> ContentsChoice<'a> {
         }
     }
 
-    /// Whether a volume was created after a snapshot on its home that covers several of the group `names`. If the snapshot covers only
-    /// one, `--only` restores all of it.
-    fn has_joined_later(&self, name: &str, names: &[String], line: &SavedVolume) -> bool {
-        let is_younger = |name: &str| {
-            (self.state.volume(name))
-                .is_some_and(|own| own.home == line.node && own.meta.created_at > line.at)
-        };
-        let covered = names
-            .iter()
-            .filter(|own| !is_younger(own) && self.twin(own, line).is_some());
-        is_younger(name) && self.twin(name, line).is_none() && covered.count() > 1
-    }
-
-    /// The chosen line, and the source for each of `names` that takes part: a backup concerns only the volumes with backups, and a
-    /// snapshot only those that existed at its time.
+    /// The chosen line, and the source for each of `names` that takes part: a backup concerns only the volumes with backups.
     fn sources(
         &self,
         names: &[String],
@@ -298,11 +293,11 @@ impl<'a> ContentsChoice<'a> {
             let backup = places.remove(name).filter(|_| line.node.is_none());
             match &backup {
                 Some(backup) => protection::check_secret(self.state, name, backup)?,
-                None if line.node.is_none() || self.has_joined_later(name, names, line) => continue,
+                None if line.node.is_none() => continue,
                 None => {}
             }
             let Some(own) = self.twin(name, line) else {
-                return Err(self.lacks(name, &format!("contents {} of the same point in time", line.id)));
+                return Err(self.lacks_twin(name, names, line));
             };
             // Two lives or clusters with one schedule give their backups the same IDs.
             let is_rival = |other: &SavedVolume| other.id == own.id && other.life != own.life;
@@ -316,6 +311,11 @@ impl<'a> ContentsChoice<'a> {
         }
         Ok((line, sources))
     }
+}
+
+/// The commands that restore each of these volumes alone.
+fn commands_one_by_one<'n>(names: impl Iterator<Item = &'n String>, id: &str) -> String {
+    Vec::from_iter(names.map(|own| format!("`rswarm volume restore --only {own} {id}`"))).join(" and ")
 }
 
 /// Begins a restore. `histories` has those of [`RestoreRequest::volumes`], and for a snapshot those of [`RestoreRequest::former_mates`].

@@ -219,20 +219,11 @@ fn each_refusal_names_the_volume_and_the_way_out() {
 
 #[test]
 #[rustfmt::skip]
-fn a_snapshot_of_a_group_leaves_out_a_volume_that_has_joined_later() {
-    let mut hosts = Hosts::with(3, database(""));
-    // The number of the node is the last digit of the time.
-    let earlier = format!("s+{}@1", hosts.now.0 / 10);
-    hosts.steps(2);
-    hosts.update(|spec| spec.task = service("web", 1, &["data", "wal", "new"]).task);
-    hosts.steps(20);
-    let later = format!("s+{}@1", hosts.now.0 / 10);
+fn the_advice_for_a_partly_saved_group_keeps_one_point_in_time() {
+    let hosts = Hosts::with(3, service("web", 1, &["data", "new", "wal"]));
     check(&hosts, &[
-        (format!("restore data s | data:{earlier} wal:{earlier}").as_str(), "ok data+wal s on 1. volume new keeps its contents"),
-        (format!("restore data s ask= | data:{earlier} wal:{earlier}").as_str(), "add --group"),
-        (format!("restore data s | data:{earlier}").as_str(), "has no contents s"),
-        (format!("restore data s | data:{later} wal:{later}").as_str(), "volume new has no contents s"),
-        ("restore data s | data:s@1 wal:s@1", "volume new has no contents s"),
+        ("restore data s | data:s@1 wal:s@1", "stop their services, and run `rswarm volume restore --only data s` and `rswarm volume restore --only wal s`"),
+        ("restore data s | data:s@1", "or restore data alone with --only"),
     ]);
 }
 
