@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use model::Timestamp;
-use model::object::{Activity, QuotedText, Service, SlotKey, Task, UpdateStatus};
+use model::object::{Activity, QuotedText, Service, SlotKey, Task, UpdateState, UpdateStatus};
 use model::spec::UpdateConfig;
 use model::task_state::TaskState;
 use model::units::format_duration;
 
 use super::begun::{is_attempt, of_rollout, start_of_deadlines};
 use super::restart::ended_by_itself;
-use super::rollout_failures::{ended_in_rollout, failure_window};
+use super::rollout_failures::{canaries, ended_in_rollout, failure_window};
 use super::stop_budget::{StopBudget, is_stopping, stopped_at};
 use super::{SlotTasks, by_slot, port_wait};
 use crate::state::Scratch;
@@ -90,8 +90,8 @@ fn is_unready(service: &Service, task: &Task) -> bool {
 /// Number of ended new tasks after which a slot without a running task counts as failed at its deadline.
 const UNSTABLE_ENDS: usize = 2;
 
-/// Whether a slot failed at its deadline. There are three cases: no new task ever ran (trap D3), the new task was ready
-/// and is not any more, or the new tasks ended several times.
+/// Whether a slot failed at its deadline. There are four cases: no new task ever ran (trap D3), the new task was ready
+/// and is not any more, the new tasks ended several times, or a canary has lost its node before the end of its watch.
 pub(super) fn is_overdue(
     service: &Service,
     deadlines_from: Timestamp,
@@ -107,7 +107,12 @@ pub(super) fn is_overdue(
     };
     let unready = || tasks.iter().any(|t| is_unready(service, t));
     let late = is_late(service, deadlines_from, config, tasks, now);
-    late && (!ran(service, tasks) || unready() || ends() >= UNSTABLE_ENDS)
+    let awaits_canary = |u: &UpdateStatus| u.state == UpdateState::Updating && canaries(u, config).is_some();
+    let lacks_canary = || {
+        service.update.as_ref().is_some_and(awaits_canary)
+            && (tasks.iter()).any(|t| t.is_live() && service.is_current(t) && t.lacks_node())
+    };
+    late && (!ran(service, tasks) || unready() || ends() >= UNSTABLE_ENDS || lacks_canary())
 }
 
 /// Whether the rollout gives up on a slot: the deadline has passed, and its new tasks failed, or ended although they

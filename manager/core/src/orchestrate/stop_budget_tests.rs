@@ -405,6 +405,22 @@ fn a_canary_needs_a_node() {
 }
 
 #[test]
+fn a_canary_that_loses_its_only_node_fails_at_its_deadline() {
+    let mut sim = with(2, service("web", 1, &["db-1"]));
+    sim.update(|web| {
+        web.task.container.image = "b".into();
+        (web.update.canary, web.update.monitor) = (1, Some(Duration::from_secs(60)));
+    });
+    sim.run(8);
+    assert_eq!(sim.images(), ["b"]);
+    let node = sim.running()[0].node.unwrap().0;
+    sim.dead.insert(NodeId(node));
+    sim.node_seen(node, NodeState::Down);
+    sim.run(90);
+    assert_eq!(sim.rollout(), Some(UpdateState::Paused));
+}
+
+#[test]
 fn added_replicas_that_need_the_update_hold_it_until_the_user_lets_it_pass() {
     let mut sim = with(3, service("web", 1, &["db-1"]));
     grow(&mut sim, "fates:auu", |_| {});
