@@ -155,6 +155,8 @@ fn the_seeds_that_found_bugs_pass() {
         (986, "a job loses its schedule after an unfinished run"),
         (1002, "a task becomes ready after the deadline of its slot"),
         (1038, "an unchanged slot restarts during a rollout"),
+        (1496, "a task starts after its service was stopped"),
+        (5465, "a running task becomes a canary"),
         (6745, "a slot closes while its volume moves"),
         (9937, "the end of a job makes room for a stranded volume"),
     ] {

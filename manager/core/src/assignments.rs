@@ -19,7 +19,7 @@ use model::spec::{
     ContainerSpec, EndpointMode, ImageRef, NameMode, PortSpec, PublishMode, STACK_LABEL, ServiceMode,
     TaskPort,
 };
-use model::task_state::TaskState;
+use model::task_state::{DesiredState, TaskState};
 use model::{NetworkId, NodeId, ServiceId, Timestamp, template};
 
 pub use audiences::Audiences;
@@ -486,7 +486,7 @@ fn endpoints_by(state: &State, service: &Service, routing: &Routing) -> ServiceE
 
 /// Whether a task accepts connections of clients.
 fn serves(task: &Task) -> bool {
-    task.is_ready() && task.desired == model::task_state::DesiredState::Running
+    task.is_ready() && task.desired == DesiredState::Running
 }
 
 /// The declared ports on which a task has listened; `None` if it counts as listening on all.
@@ -514,6 +514,16 @@ type SeenPorts<'a> = (Option<u16>, Option<&'a BTreeMap<TaskPort, bool>>);
 /// task is not on a node.
 fn seen(task: &Task) -> Option<(Backend, bool, SeenPorts<'_>)> {
     is_placed(task).then(|| (backend(task), serves(task), seen_ports(task)))
+}
+
+/// The part of a task that matters only with some settings of its service: its desired state if all tasks have names, whether it
+/// keeps the ports of a stopped service open, and whether it is a canary.
+fn seen_by_service(service: &Service, task: &Task) -> (Option<DesiredState>, bool, bool) {
+    (
+        service.spec.discovery.has(NameMode::All).then_some(task.desired),
+        service.is_stopped && task.has_started(),
+        service.is_canary(task),
+    )
 }
 
 /// The part of a task's report from which the declared and closed ports of its service follow.
@@ -560,8 +570,7 @@ fn is_early(task: &Task) -> bool {
     let starts = matches!(task.status.state, TaskState::Ready | TaskState::Starting);
     let may = task.spec.life() == model::spec::Life::Compose
         && task.spec.containers().all(|own| own.readiness.is_none());
-    may && (starts || (task.is_running() && task.status.unready))
-        && task.desired == model::task_state::DesiredState::Running
+    may && (starts || (task.is_running() && task.status.unready)) && task.desired == DesiredState::Running
 }
 
 /// The host name of a task's container, by which other tasks can find it. Empty if the spec has none, or if its template is malformed:
@@ -685,14 +694,10 @@ pub fn affected(state: &State, changes: &Changes) -> Affected {
         }
         affected.everyone |= match (&change.before, &change.after) {
             (Some(Object::Task(before)), Some(Object::Task(after))) => {
-                let names_all = || {
-                    state
-                        .service(after.service)
-                        .is_some_and(|s| s.spec.discovery.has(NameMode::All))
-                };
+                let differs = |s: &Arc<Service>| seen_by_service(s, before) != seen_by_service(s, after);
                 seen(before) != seen(after)
                     || seen_listening(before) != seen_listening(after)
-                    || (before.desired != after.desired && names_all())
+                    || state.service(after.service).is_some_and(differs)
             }
             (Some(Object::Node(before)), Some(Object::Node(after))) => {
                 // The node may begin or cease to satisfy the constraints for routes.
