@@ -167,7 +167,9 @@ pub(super) fn deadline_failure(
         let why = error
             .or(step)
             .unwrap_or_else(|| task.status.state.as_str().into());
-        let what = if ran(service, tasks) {
+        let what = if ran(service, tasks) && task.lacks_node() {
+            "has had no node for"
+        } else if ran(service, tasks) {
             "does not stay up after"
         } else {
             "did not run within"

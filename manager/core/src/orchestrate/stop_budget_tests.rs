@@ -418,6 +418,8 @@ fn a_canary_that_loses_its_only_node_fails_at_its_deadline() {
     sim.node_seen(node, NodeState::Down);
     sim.run(90);
     assert_eq!(sim.rollout(), Some(UpdateState::Paused));
+    let message = &sim.web().update.as_ref().unwrap().message;
+    assert!(message.contains("has had no node for 20s"), "{message}");
 }
 
 #[test]

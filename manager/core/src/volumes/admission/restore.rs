@@ -132,11 +132,12 @@ impl<'a> ContentsChoice<'a> {
             .lacks(name, what, &way_out)
     }
 
-    /// The refusal for a volume of the group `names` that lacks the contents of `line`. The volumes that have them must go back together.
+    /// The refusal for a volume of the group `names` that lacks the contents of `line`. The volumes of a snapshot must go back together.
     fn lacks_twin(&self, name: &str, names: &[String], line: &SavedVolume) -> Refusal {
         let what = format!("contents {} of the same point in time", line.id);
         let covered = Vec::from_iter(names.iter().filter(|own| self.twin(own, line).is_some()));
-        if covered.len() < 2 {
+        // The commands for a backup would also need its place, and the IDs of restic.
+        if covered.len() < 2 || line.node.is_none() {
             return self.lacks(name, &what);
         }
         let way_out = format!(
