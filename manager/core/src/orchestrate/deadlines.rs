@@ -91,7 +91,7 @@ fn is_unready(service: &Service, task: &Task) -> bool {
 const UNSTABLE_ENDS: usize = 2;
 
 /// Whether a slot failed at its deadline. There are four cases: no new task ever ran (trap D3), the new task was ready
-/// and is not any more, the new tasks ended several times, or a canary has lost its node before the end of its watch.
+/// and is not any more, the new tasks ended several times, or a canary has no node while the rollout awaits its canaries.
 pub(super) fn is_overdue(
     service: &Service,
     deadlines_from: Timestamp,

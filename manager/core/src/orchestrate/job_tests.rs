@@ -387,6 +387,7 @@ fn a_scheduled_job_without_replicas_begins_no_run() {
     assert_eq!((status(&sim).iteration, status(&sim).missed), (0, 0));
     assert_eq!(web(&sim).next_run(), None);
     let refusal = admit::run_job(&sim.state, "web", sim.now).unwrap_err();
+    assert!(refusal.to_string().contains("has 0 replicas"), "{refusal}");
     assert!(refusal.to_string().contains("resumes its schedule"), "{refusal}");
     sim.scale(1);
     assert!(web(&sim).next_run() > Some(sim.now));
