@@ -16,9 +16,19 @@ use super::stop_budget::{StopBudget, is_stopping, stopped_at};
 use super::{SlotTasks, by_slot, port_wait};
 use crate::state::Scratch;
 
-/// Whether a task of the new spec has ever run in a slot.
-fn ran(service: &Service, tasks: &SlotTasks) -> bool {
-    (tasks.iter()).any(|t| of_rollout(service, t) && t.running_at.is_some())
+/// Whether a new task that a drain or a lost host takes away leaves its slot untried, so that its successor is judged as if it
+/// were the first. That holds while the old task serves, and while the rollout awaits its canaries.
+fn is_on_trial(service: &Service, config: &UpdateConfig, tasks: &SlotTasks) -> bool {
+    let awaits_canaries =
+        |u: &UpdateStatus| u.state == UpdateState::Updating && canaries(u, config).is_some();
+    tasks.iter().any(|t| t.is_live() && !service.is_current(t))
+        || service.update.as_ref().is_some_and(awaits_canaries)
+}
+
+/// Whether a task of the new spec has run in a slot. See [`is_on_trial`] for those that do not count.
+fn ran(service: &Service, config: &UpdateConfig, tasks: &SlotTasks) -> bool {
+    let counts = |t: &Task| t.is_live() || ended_by_itself(t) || !is_on_trial(service, config, tasks);
+    (tasks.iter()).any(|t| of_rollout(service, t) && t.running_at.is_some() && counts(t))
 }
 
 /// The time at which the new task of a slot must run; `None` if the rollout has not begun to change the slot, if the task
@@ -36,10 +46,9 @@ pub(super) fn deadline_of(
             .as_ref()
             .is_some_and(|u| u.failed_slots.contains(&t.slot))
     };
-    // A drain or a lost host may take the new task away. The old one then serves until the next turn of its slot.
-    let is_unchanged = tasks.iter().any(|t| t.is_live() && !service.is_current(t))
-        && !attempts().any(|t| ended_by_itself(t) || is_listed(t));
-    let mut new = attempts().filter(|t| t.is_live() || !is_unchanged);
+    let begins_anew =
+        is_on_trial(service, config, tasks) && !attempts().any(|t| ended_by_itself(t) || is_listed(t));
+    let mut new = attempts().filter(|t| t.is_live() || !begins_anew);
     let first = new.next().filter(|_| !config.progress_deadline.is_zero())?;
     // When a ready task becomes unready, the deadline starts again.
     let unready_at = (tasks.iter()).filter_map(|t| t.unready_at.filter(|_| is_unready(service, t)));
@@ -90,8 +99,8 @@ fn is_unready(service: &Service, task: &Task) -> bool {
 /// Number of ended new tasks after which a slot without a running task counts as failed at its deadline.
 const UNSTABLE_ENDS: usize = 2;
 
-/// Whether a slot failed at its deadline. There are four cases: no new task ever ran (trap D3), the new task was ready
-/// and is not any more, the new tasks ended several times, or a canary has no node while the rollout awaits its canaries.
+/// Whether a slot failed at its deadline. There are three cases: no new task ran (trap D3), the new task was ready
+/// and is not any more, or the new tasks ended several times.
 pub(super) fn is_overdue(
     service: &Service,
     deadlines_from: Timestamp,
@@ -107,12 +116,7 @@ pub(super) fn is_overdue(
     };
     let unready = || tasks.iter().any(|t| is_unready(service, t));
     let late = is_late(service, deadlines_from, config, tasks, now);
-    let awaits_canary = |u: &UpdateStatus| u.state == UpdateState::Updating && canaries(u, config).is_some();
-    let lacks_canary = || {
-        service.update.as_ref().is_some_and(awaits_canary)
-            && (tasks.iter()).any(|t| t.is_live() && service.is_current(t) && t.lacks_node())
-    };
-    late && (!ran(service, tasks) || unready() || ends() >= UNSTABLE_ENDS || lacks_canary())
+    late && (!ran(service, config, tasks) || unready() || ends() >= UNSTABLE_ENDS)
 }
 
 /// Whether the rollout gives up on a slot: the deadline has passed, and its new tasks failed, or ended although they
@@ -167,9 +171,7 @@ pub(super) fn deadline_failure(
         let why = error
             .or(step)
             .unwrap_or_else(|| task.status.state.as_str().into());
-        let what = if ran(service, tasks) && task.lacks_node() {
-            "has had no node for"
-        } else if ran(service, tasks) {
+        let what = if ran(service, config, tasks) {
             "does not stay up after"
         } else {
             "did not run within"

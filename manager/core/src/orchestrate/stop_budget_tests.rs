@@ -416,10 +416,38 @@ fn a_canary_that_loses_its_only_node_fails_at_its_deadline() {
     let node = sim.running()[0].node.unwrap().0;
     sim.dead.insert(NodeId(node));
     sim.node_seen(node, NodeState::Down);
-    sim.run(90);
+    sim.run(18);
+    assert_eq!(
+        sim.rollout(),
+        Some(UpdateState::Updating),
+        "the successor has a deadline of its own"
+    );
+    sim.run(70);
     assert_eq!(sim.rollout(), Some(UpdateState::Paused));
     let message = &sim.web().update.as_ref().unwrap().message;
-    assert!(message.contains("has had no node for 20s"), "{message}");
+    assert!(message.contains("did not run within 20s"), "{message}");
+}
+
+#[test]
+fn a_task_that_loses_its_only_node_beside_the_old_one_fails_at_its_deadline() {
+    let mut sim = with(2, spec("a", 1));
+    let old = sim.running()[0].node.unwrap().0;
+    sim.update(|web| {
+        web.task.container.image = "b".into();
+        web.task.placement.constraints = vec![format!("node.hostname!=n{old}")];
+        (web.update.order, web.update.monitor) = (UpdateOrder::StartFirst, Some(Duration::from_secs(60)));
+        web.slots.patient = true;
+    });
+    sim.run(8);
+    assert_eq!(sim.running().len(), 2);
+    sim.dead.insert(NodeId(3 - old));
+    sim.node_seen(3 - old, NodeState::Down);
+    sim.run(90);
+    assert_eq!(
+        (sim.rollout(), sim.images()),
+        (Some(UpdateState::Paused), vec!["a"])
+    );
+    assert!(sim.web().update.as_ref().unwrap().timed_out);
 }
 
 #[test]
