@@ -298,7 +298,18 @@ fn check_rollout(state: &State, service: &Service) -> Result<Vec<Key>, String> {
     check_all(state, &spec.depends_on)
 }
 
-/// Checks that no dependency of a spec is being changed. `changes` tells whether a service is being changed.
+/// The service of a dependency, if a change of it is worth waiting for. `changes` tells whether a service is being changed.
+fn changing<'a>(
+    state: &'a State,
+    dependency: &Dependency,
+    changes: impl Fn(&Service) -> bool,
+) -> Option<&'a Arc<Service>> {
+    named(state, &dependency.service).filter(|s| {
+        changes(s) && !begun::has_reached_all_slots(state, s) && !is_excused(state, dependency, s)
+    })
+}
+
+/// Checks that no dependency of a spec is [`changing`].
 ///
 /// # Errors
 /// A text for the user with the name of the dependency that is being changed.
@@ -308,10 +319,7 @@ fn check_not_changing(
     changes: impl Fn(&Service) -> bool,
 ) -> Result<(), String> {
     for dependency in &spec.depends_on {
-        let is_changing = |s: &&Arc<Service>| {
-            changes(s) && !begun::has_reached_all_slots(state, s) && !is_excused(state, dependency, s)
-        };
-        let Some(service) = named(state, &dependency.service).filter(is_changing) else {
+        let Some(service) = changing(state, dependency, &changes) else {
             continue;
         };
         if let Some(update) = &service.update {
@@ -328,8 +336,8 @@ fn check_not_changing(
 
 /// Whether a dependency is deployed, and would hold back neither a task nor a rollout.
 pub(crate) fn holds(state: &State, dependency: &Dependency) -> bool {
-    let is_settled = |s: &Service| !s.is_between_specs() || begun::has_reached_all_slots(state, s);
-    named(state, &dependency.service).is_some_and(|s| !s.is_stopped && is_settled(s))
+    named(state, &dependency.service).is_some_and(|s| !s.is_stopped)
+        && changing(state, dependency, Service::is_between_specs).is_none()
         && check(state, dependency).is_ok()
 }
 

@@ -229,6 +229,9 @@ fn a_failed_migration_holds_nothing_back_in_a_rollback_to_a_good_revision() {
             .find(|t| t.is_running())
             .unwrap();
         assert_eq!(task.spec.container.image, image, "{script}");
+        let needs = &db.spec.task.depends_on[0];
+        let holds = crate::orchestrate::dependencies::holds(&sim.state, needs);
+        assert_eq!(holds, image == "a", "{script}");
     }
 }
 
