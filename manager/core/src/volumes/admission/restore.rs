@@ -132,17 +132,24 @@ impl<'a> ContentsChoice<'a> {
             .lacks(name, what, &way_out)
     }
 
-    /// The refusal for a volume of the group `names` that lacks the contents of `line`. The volumes of a snapshot must go back together.
+    /// The refusal for a volume of the group `names` that lacks the contents of `line`. The others must go back together.
     fn lacks_twin(&self, name: &str, names: &[String], line: &SavedVolume) -> Refusal {
         let what = format!("contents {} of the same point in time", line.id);
-        let covered = Vec::from_iter(names.iter().filter(|own| self.twin(own, line).is_some()));
-        // The commands for a backup would also need its place, and the IDs of restic.
-        if covered.len() < 2 || line.node.is_none() {
+        let arguments = |own: &String| {
+            let twin = self.twin(own, line)?;
+            // Only restic's ID is sure to mean one backup.
+            Some(match twin.node {
+                Some(_) => format!("`--only {own} {}`", twin.id),
+                None => format!("`--only {own} {:.8}`", twin.restic_id),
+            })
+        };
+        let others = Vec::from_iter(names.iter().filter_map(arguments));
+        if others.len() < 2 {
             return self.lacks(name, &what);
         }
         let way_out = format!(
-            "choose an ID from `rswarm volume history {name}`. To restore the others without it, stop their services, and run {:.2000}",
-            commands_one_by_one(covered.into_iter(), &line.id)
+            "choose an ID from `rswarm volume history {name}`. To restore the others without it, stop their services, and repeat the command for each. In place of --group, the volume and the ID, give {:.2000}",
+            others.join(", then ")
         );
         let history = self.histories.get(name).cloned().unwrap_or_default();
         history.lacks(name, &what, &way_out)

@@ -153,8 +153,12 @@ fn carry_out(hosts: &mut Hosts, line: &str) -> (Vec<model::object::Key>, BegunWo
 
 /// A cluster in which both volumes have backups.
 fn with_backups() -> Hosts {
-    let mut hosts = Hosts::with(3, database(""));
-    for name in ["data", "wal"] {
+    backed_up(database(""), &["data", "wal"])
+}
+
+fn backed_up(service: model::spec::ServiceSpec, volumes: &[&str]) -> Hosts {
+    let mut hosts = Hosts::with(3, service);
+    for name in volumes {
         carry_out(&mut hosts, &format!("update {name} {}", BACKUP.replace(',', " ")));
     }
     hosts.steps(2);
@@ -220,9 +224,12 @@ fn each_refusal_names_the_volume_and_the_way_out() {
 #[test]
 #[rustfmt::skip]
 fn the_advice_for_a_partly_saved_group_keeps_one_point_in_time() {
-    let hosts = Hosts::with(3, service("web", 1, &["data", "new", "wal"]));
+    let names = ["data", "new", "wal"];
+    let hosts = backed_up(service("web", 1, &names), &names);
     check(&hosts, &[
-        ("restore data s | data:s@1 wal:s@1", "stop their services, and run `rswarm volume restore --only data s` and `rswarm volume restore --only wal s`"),
+        ("restore data s | data:s@1 wal:s@1", "stop their services, and repeat the command for each. In place of --group, the volume and the ID, give `--only data s`, then `--only wal s`"),
+        ("restore data latest | data:b1 wal:b1", "give `--only data abcd0ef`, then `--only wal abcd1ef`"),
+        ("restore data abcd0ef only= | data:b1 wal:b1", "ok data b1"),
         ("restore data s | data:s@1", "or restore data alone with --only"),
     ]);
 }
