@@ -25,9 +25,10 @@ fn is_on_trial(service: &Service, config: &UpdateConfig, tasks: &SlotTasks) -> b
         || service.update.as_ref().is_some_and(awaits_canaries)
 }
 
-/// Whether a task of the new spec has run in a slot. See [`is_on_trial`] for those that do not count.
-fn ran(service: &Service, config: &UpdateConfig, tasks: &SlotTasks) -> bool {
-    let counts = |t: &Task| t.is_live() || ended_by_itself(t) || !is_on_trial(service, config, tasks);
+/// Whether a task of the new spec has run in a slot. While the slot [`is_on_trial`], only the tasks that its deadline judges count.
+fn ran(service: &Service, deadlines_from: Timestamp, config: &UpdateConfig, tasks: &SlotTasks) -> bool {
+    let is_judged = |t: &Task| is_attempt(service, deadlines_from, t) && (t.is_live() || ended_by_itself(t));
+    let counts = |t: &Task| is_judged(t) || !is_on_trial(service, config, tasks);
     (tasks.iter()).any(|t| of_rollout(service, t) && t.running_at.is_some() && counts(t))
 }
 
@@ -116,7 +117,7 @@ pub(super) fn is_overdue(
     };
     let unready = || tasks.iter().any(|t| is_unready(service, t));
     let late = is_late(service, deadlines_from, config, tasks, now);
-    late && (!ran(service, config, tasks) || unready() || ends() >= UNSTABLE_ENDS)
+    late && (!ran(service, deadlines_from, config, tasks) || unready() || ends() >= UNSTABLE_ENDS)
 }
 
 /// Whether the rollout gives up on a slot: the deadline has passed, and its new tasks failed, or ended although they
@@ -171,7 +172,7 @@ pub(super) fn deadline_failure(
         let why = error
             .or(step)
             .unwrap_or_else(|| task.status.state.as_str().into());
-        let what = if ran(service, config, tasks) {
+        let what = if ran(service, deadlines_from, config, tasks) {
             "does not stay up after"
         } else {
             "did not run within"

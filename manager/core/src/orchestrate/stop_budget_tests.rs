@@ -429,6 +429,25 @@ fn a_canary_that_loses_its_only_node_fails_at_its_deadline() {
 }
 
 #[test]
+fn a_crash_before_a_resume_does_not_spare_a_canary_its_deadline() {
+    let mut sim = with(2, service("web", 1, &["db-1"]));
+    let node = sim.running()[0].node.unwrap().0;
+    sim.update(|web| {
+        web.task.container.image = "crash".into();
+        web.update.canary = 1;
+    });
+    sim.run(15);
+    sim.dead.insert(NodeId(node));
+    sim.node_seen(node, NodeState::Down);
+    sim.run(15);
+    steer(&mut sim, Steer::Resume);
+    sim.run(10);
+    assert_eq!(sim.rollout(), Some(UpdateState::Updating));
+    sim.run(80);
+    assert_eq!(sim.rollout(), Some(UpdateState::Paused));
+}
+
+#[test]
 fn a_task_that_loses_its_only_node_beside_the_old_one_fails_at_its_deadline() {
     let mut sim = with(2, spec("a", 1));
     let old = sim.running()[0].node.unwrap().0;
