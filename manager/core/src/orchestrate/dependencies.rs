@@ -334,9 +334,9 @@ fn check_not_changing(
     Ok(())
 }
 
-/// Whether a dependency is deployed, and would hold back neither a task nor a rollout.
+/// Whether a dependency is deployed, and would hold back neither a task nor a rollout of the next deploy. That deploy ends an excuse.
 pub(crate) fn holds(state: &State, dependency: &Dependency) -> bool {
-    named(state, &dependency.service).is_some_and(|s| !s.is_stopped)
+    named(state, &dependency.service).is_some_and(|s| !s.is_stopped && !is_excused(state, dependency, s))
         && changing(state, dependency, Service::is_between_specs).is_none()
         && check(state, dependency).is_ok()
 }

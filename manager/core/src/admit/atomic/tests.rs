@@ -222,16 +222,24 @@ fn a_failed_migration_holds_nothing_back_in_a_rollback_to_a_good_revision() {
         }
         sim.commit(txn);
         sim.run(150);
-        let db = sim.state.services().find(|s| s.spec.name == "shop_db").unwrap();
-        let task = sim
-            .state
-            .tasks_of_service(db.id)
-            .find(|t| t.is_running())
-            .unwrap();
-        assert_eq!(task.spec.container.image, image, "{script}");
-        let needs = &db.spec.task.depends_on[0];
-        let holds = crate::orchestrate::dependencies::holds(&sim.state, needs);
-        assert_eq!(holds, image == "a", "{script}");
+        let image_of_db = |sim: &Sim| {
+            let task = sim.tasks("shop_db").into_iter().find(|t| t.is_running());
+            task.unwrap().spec.container.image.clone()
+        };
+        assert_eq!(image_of_db(&sim), image, "{script}");
+
+        // A deploy with --no-deps does not wait for it either.
+        let mut hotfix = files("a,c,job");
+        let job = hotfix.services.remove(0);
+        hotfix.starts = Some(model::spec::Starts {
+            kept: vec![job.name],
+            skips_dependencies: true,
+            ..Default::default()
+        });
+        let made = admit::deploy_stack(&sim.state, hotfix, false, sim.now, &mut sim.ids);
+        sim.admit(made);
+        sim.run(150);
+        assert_eq!(image_of_db(&sim), "c", "{script}");
     }
 }
 
