@@ -116,20 +116,20 @@ impl<'a> ContentsChoice<'a> {
 
     fn lacks(&self, name: &str, what: &str) -> Refusal {
         let asked = &self.request.name;
+        let alone = (name != asked).then(|| format!(", or restore {asked} alone with --only"));
+        self.lacks_with_advice(name, what, &alone.unwrap_or_default())
+    }
+
+    /// `advice` follows the hint at the history.
+    fn lacks_with_advice(&self, name: &str, what: &str, advice: &str) -> Refusal {
         let mut way_out = format!("choose an ID from `rswarm volume history {name}`");
         if !self.request.backups.from.is_empty() {
             way_out = format!(
                 "the repository must be the folder {name} below --from, so leave that name out there; or {way_out} --from …"
             );
         }
-        if name != asked {
-            way_out = format!("{way_out}, or restore {asked} alone with --only");
-        }
-        self.histories
-            .get(name)
-            .cloned()
-            .unwrap_or_default()
-            .lacks(name, what, &way_out)
+        let history = self.histories.get(name).cloned().unwrap_or_default();
+        history.lacks(name, what, &(way_out + advice))
     }
 
     /// The refusal for a volume of the group `names` that lacks the contents of `line`. The others must go back together.
@@ -147,12 +147,11 @@ impl<'a> ContentsChoice<'a> {
         if others.len() < 2 {
             return self.lacks(name, &what);
         }
-        let way_out = format!(
-            "choose an ID from `rswarm volume history {name}`. To restore the others without it, stop their services, and repeat the command for each. In place of --group, the volume and the ID, give {:.2000}",
+        let advice = format!(
+            ". To restore the others without it, stop their services, and repeat the command for each, without --group. In place of the volume and the ID, give {:.2000}",
             others.join(", then ")
         );
-        let history = self.histories.get(name).cloned().unwrap_or_default();
-        history.lacks(name, &what, &way_out)
+        self.lacks_with_advice(name, &what, &advice)
     }
 
     /// The line of a volume with the same contents as `line`, in the same place.
@@ -228,7 +227,7 @@ impl<'a> ContentsChoice<'a> {
         )))
     }
 
-    /// The line of the named volume with the ID of the request.
+    /// The line of the named volume with the ID of the request. Of a backup that was repeated, that is the newest.
     fn exact(&self, node: Option<NodeId>) -> Result<&'a SavedVolume, Refusal> {
         let RestoreRequest { name, id, .. } = self.request;
         let mut found = self
@@ -239,25 +238,26 @@ impl<'a> ContentsChoice<'a> {
         if node.is_some() && found.iter().any(|line| line.node == node) {
             found.retain(|line| line.node == node);
         }
-        let first = *found
-            .first()
+        let newest = *found
+            .iter()
+            .max_by_key(|line| line.at)
             .ok_or_else(|| self.lacks(name, &format!("snapshot or backup {id:.80}")))?;
         if found
             .iter()
-            .any(|line| (&line.id, line.node, &line.life) != (&first.id, first.node, &first.life))
+            .any(|line| (&line.id, line.node, &line.life) != (&newest.id, newest.node, &newest.life))
         {
-            let way_out = first
+            let way_out = newest
                 .node
                 .map_or("give more of restic's ID", |_| "choose one with --node");
             return Err(Refusal::invalid(format!(
                 "volume {name} has several contents with the ID {id}: {way_out}"
             )));
         }
-        match first
+        match newest
             .node
             .filter(|holder| node.is_some_and(|node| node != *holder))
         {
-            None => Ok(first),
+            None => Ok(newest),
             Some(holder) => Err(Refusal::invalid(format!(
                 "volume {name}: {id} is on {}, and can be restored only there: leave out --node, and move the volume afterwards",
                 host_name(self.state, holder)
@@ -307,8 +307,8 @@ impl<'a> ContentsChoice<'a> {
             let Some(own) = self.twin(name, line) else {
                 return Err(self.lacks_twin(name, names, line));
             };
-            // Two lives or clusters with one schedule give their backups the same IDs.
-            let is_rival = |other: &SavedVolume| other.id == own.id && other.life != own.life;
+            // A repeated backup keeps its ID, and two lives or clusters with one schedule give their backups the same IDs.
+            let is_rival = |other: &SavedVolume| other.id == own.id && other.restic_id != own.restic_id;
             let is_shared = backup.is_some()
                 && (self.lines(name).any(is_rival) || self.histories[name].hidden_ids.contains(&own.id));
             sources.push(RestoreSource {

@@ -227,9 +227,9 @@ fn the_advice_for_a_partly_saved_group_keeps_one_point_in_time() {
     let names = ["data", "new", "wal"];
     let hosts = backed_up(service("web", 1, &names), &names);
     check(&hosts, &[
-        ("restore data s | data:s@1 wal:s@1", "stop their services, and repeat the command for each. In place of --group, the volume and the ID, give `--only data s`, then `--only wal s`"),
+        ("restore data s | data:s@1 wal:s@1", "stop their services, and repeat the command for each, without --group. In place of the volume and the ID, give `--only data s`, then `--only wal s`"),
         ("restore data latest | data:b1 wal:b1", "give `--only data abcd0ef`, then `--only wal abcd1ef`"),
-        ("restore data abcd0ef only= | data:b1 wal:b1", "ok data b1"),
+        ("restore data latest from=/b secret=key | data:b1 wal:b1", "--from …. To restore the others"),
         ("restore data s | data:s@1", "or restore data alone with --only"),
     ]);
 }
@@ -715,11 +715,18 @@ fn a_new_place_needs_a_host_before_its_bucket() {
 }
 
 #[test]
-fn a_restore_cannot_reach_a_hidden_backup_with_the_same_id() {
-    let mut hosts = with_backups();
-    carry_out(&mut hosts, "restore data b1 only= | data:b1 data:hidden");
-    let source = hosts.upkeep().handover.clone().unwrap().restore.unwrap();
-    assert_eq!(source.id, "abcd0ef");
+fn a_restore_cannot_reach_another_backup_with_the_same_id() {
+    for (line, restic_id) in [
+        ("restore data b1 only= | data:b1 data:hidden", "abcd0ef"),
+        ("restore data abcd0ef only= | data:b1 data:b1+5", "abcd0ef"),
+        ("restore data b1 only= | data:b1 data:b1+5", "abcd1ef"),
+        ("restore data latest | data:b1 wal:b1 data:b1+5", "abcd0ef"),
+    ] {
+        let mut hosts = with_backups();
+        carry_out(&mut hosts, line);
+        let source = hosts.upkeep().handover.clone().unwrap().restore.unwrap();
+        assert_eq!(source.id, restic_id, "{line}");
+    }
 }
 
 #[test]
