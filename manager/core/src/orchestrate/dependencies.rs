@@ -118,11 +118,13 @@ fn is_stalled(state: &State, service: &Service, condition: DependencyCondition) 
         }
 }
 
-/// Whether the old migration of a rollback is stalled. Like a restart, a rollback does not wait for such a migration.
-fn is_excused(state: &State, dependency: &Dependency, job: &Service) -> bool {
-    dependency.condition == DependencyCondition::Completed
-        && is_stalled(state, job, dependency.condition)
-        && is_repeated_by_rollback(state, job)
+/// The old migration of a rollback, if a dependency awaits it and it is stalled. Like a restart, a rollback does not wait for it.
+fn stalled_migration<'a>(state: &'a State, dependency: &Dependency) -> Option<&'a Arc<Service>> {
+    named(state, &dependency.service).filter(|job| {
+        dependency.condition == DependencyCondition::Completed
+            && is_stalled(state, job, dependency.condition)
+            && is_repeated_by_rollback(state, job)
+    })
 }
 
 /// Whether this is a job for upgrades that the last deploy has not skipped.
@@ -281,6 +283,9 @@ fn check_all<'a>(
     dependencies: impl IntoIterator<Item = &'a Dependency>,
 ) -> Result<Vec<Key>, String> {
     let each = dependencies.into_iter().map(|dependency| {
+        if let Some(job) = stalled_migration(state, dependency) {
+            return Ok(vec![Key::Service(job.id)]);
+        }
         check(state, dependency).map_err(|why| waits_for(dependency, dependency.condition.as_str(), &why))
     });
     Ok(each.collect::<Result<Vec<_>, _>>()?.concat())
@@ -304,9 +309,7 @@ fn changing<'a>(
     dependency: &Dependency,
     changes: impl Fn(&Service) -> bool,
 ) -> Option<&'a Arc<Service>> {
-    named(state, &dependency.service).filter(|s| {
-        changes(s) && !begun::has_reached_all_slots(state, s) && !is_excused(state, dependency, s)
-    })
+    named(state, &dependency.service).filter(|s| changes(s) && !begun::has_reached_all_slots(state, s))
 }
 
 /// Checks that no dependency of a spec is [`changing`].
@@ -318,7 +321,7 @@ fn check_not_changing(
     spec: &TaskSpec,
     changes: impl Fn(&Service) -> bool,
 ) -> Result<(), String> {
-    for dependency in &spec.depends_on {
+    for dependency in (spec.depends_on.iter()).filter(|d| stalled_migration(state, d).is_none()) {
         let Some(service) = changing(state, dependency, &changes) else {
             continue;
         };
@@ -334,9 +337,10 @@ fn check_not_changing(
     Ok(())
 }
 
-/// Whether a dependency is deployed, and would hold back neither a task nor a rollout of the next deploy. That deploy ends an excuse.
+/// Whether a dependency is deployed, and would hold back neither a task nor a rollout of the next deploy.
+/// Unlike a rollback, that deploy waits for a [`stalled_migration`].
 pub(crate) fn holds(state: &State, dependency: &Dependency) -> bool {
-    named(state, &dependency.service).is_some_and(|s| !s.is_stopped && !is_excused(state, dependency, s))
+    named(state, &dependency.service).is_some_and(|s| !s.is_stopped)
         && changing(state, dependency, Service::is_between_specs).is_none()
         && check(state, dependency).is_ok()
 }
@@ -364,7 +368,7 @@ fn check(state: &State, dependency: &Dependency) -> Result<Vec<Key>, String> {
             Err("there is no such service".into())
         };
     };
-    if state.is_passed_hook(service) || is_excused(state, dependency, service) {
+    if state.is_passed_hook(service) {
         return Ok(vec![Key::Service(service.id)]);
     }
     if let Some(why) = dependency.condition.never(&service.spec) {

@@ -1,13 +1,16 @@
 //! Atomic deploys, and the last good deploy.
 
 use model::object::DeployResult::{Failed, RolledBack, Succeeded};
+use model::object::TaskStatus;
 use model::spec::{
-    Dependency, DependencyCondition, FailureAction, FileTarget, Mount, MountKind, SecretRef, SecretSpec,
-    ServiceMode,
+    Dependency, DependencyCondition, FailureAction, FileTarget, Mount, MountKind, RestartCondition,
+    SecretRef, SecretSpec, ServiceMode,
 };
+use model::task_state::TaskState;
 
 use super::*;
 use crate::orchestrate::tests::{Sim, spec};
+use crate::txn::Txn;
 use crate::{admit, deploys};
 
 /// The stack of a step `WEB,DB[,OPTION]`, which names two images.
@@ -43,7 +46,7 @@ fn files(step: &str) -> StackSpec {
             completions: 1,
             max_concurrent: 1,
         };
-        job.task.restart.condition = model::spec::RestartCondition::None;
+        job.task.restart.condition = RestartCondition::None;
         job.task.container.env = vec![format!("V={}", words[1])];
         db.task.depends_on = vec![Dependency {
             service: job.name.clone(),
@@ -211,16 +214,7 @@ fn a_failed_migration_holds_nothing_back_in_a_rollback_to_a_good_revision() {
         let first = Some(model::object::StackPoint::Revision(1));
         let back = admit::rollback_stack(&sim.state, "shop", first, sim.now, &mut sim.ids).unwrap();
         assert_eq!(back.warnings.concat().contains("start anyway"), image == "a");
-        let mut txn = back.txn;
-        // The old migration refuses the newer data.
-        for action in &mut txn.actions {
-            if let crate::txn::Action::Put(Object::Service(job)) = action
-                && job.spec.mode.is_job()
-            {
-                Arc::make_mut(&mut Arc::make_mut(job).spec).task.container.image = "crash".into();
-            }
-        }
-        sim.commit(txn);
+        sim.commit(with_failing_migration(back.txn, RestartCondition::None));
         sim.run(150);
         let image_of_db = |sim: &Sim| {
             let task = sim.tasks("shop_db").into_iter().find(|t| t.is_running());
@@ -229,18 +223,69 @@ fn a_failed_migration_holds_nothing_back_in_a_rollback_to_a_good_revision() {
         assert_eq!(image_of_db(&sim), image, "{script}");
 
         // A deploy with --no-deps does not wait for it either.
-        let mut hotfix = files("a,c,job");
-        let job = hotfix.services.remove(0);
-        hotfix.starts = Some(model::spec::Starts {
-            kept: vec![job.name],
-            skips_dependencies: true,
-            ..Default::default()
-        });
-        let made = admit::deploy_stack(&sim.state, hotfix, false, sim.now, &mut sim.ids);
-        sim.admit(made);
-        sim.run(150);
+        deploy_without_migration(&mut sim);
         assert_eq!(image_of_db(&sim), "c", "{script}");
     }
+}
+
+#[test]
+fn no_deps_keeps_the_migration_of_a_rollback_that_completes_at_its_second_try() {
+    let mut sim = after("a,a,job a,b,job");
+    let first = Some(model::object::StackPoint::Revision(1));
+    let back = admit::rollback_stack(&sim.state, "shop", first, sim.now, &mut sim.ids).unwrap();
+    sim.commit(with_failing_migration(back.txn, RestartCondition::OnFailure));
+    let retry = (0..400).find_map(|_| {
+        sim.step_agents();
+        sim.settle();
+        let tasks = sim.tasks("shop_job");
+        let has_failed = tasks.iter().any(|t| t.status.state == TaskState::Failed);
+        let retry = tasks.into_iter().find(|t| has_failed && t.is_running())?;
+        Some(retry.clone())
+    });
+    let retry = retry.unwrap();
+    let completed = crate::txn::Action::TaskStatus {
+        node: retry.node.unwrap(),
+        task: retry.id,
+        status: TaskStatus {
+            state: TaskState::Complete,
+            ..TaskStatus::new(sim.now)
+        },
+    };
+    sim.commit(Txn {
+        actions: vec![completed],
+        ..Txn::default()
+    });
+    sim.run(150);
+    deploy_without_migration(&mut sim);
+    let db = sim.state.services().find(|s| s.spec.name == "shop_db").unwrap();
+    assert_eq!(db.spec.task.depends_on.len(), 1);
+}
+
+/// A rollback whose old migration refuses the newer data.
+fn with_failing_migration(mut rollback: Txn, restart: RestartCondition) -> Txn {
+    for action in &mut rollback.actions {
+        if let crate::txn::Action::Put(Object::Service(job)) = action
+            && job.spec.mode.is_job()
+        {
+            let task = &mut Arc::make_mut(&mut Arc::make_mut(job).spec).task;
+            (task.container.image, task.restart.condition) = ("crash".into(), restart);
+        }
+    }
+    rollback
+}
+
+/// Deploys the image `c` of the database with `--no-deps`, and lets the rollout end.
+fn deploy_without_migration(sim: &mut Sim) {
+    let mut hotfix = files("a,c,job");
+    let job = hotfix.services.remove(0);
+    hotfix.starts = Some(model::spec::Starts {
+        kept: vec![job.name],
+        skips_dependencies: true,
+        ..Default::default()
+    });
+    let made = admit::deploy_stack(&sim.state, hotfix, false, sim.now, &mut sim.ids);
+    sim.admit(made);
+    sim.run(150);
 }
 
 #[test]
@@ -286,7 +331,7 @@ fn a_crashing_migration_and_its_dependency_can_be_corrected_at_any_moment() {
         let deploy = |sim: &mut Sim, step: &str| {
             let mut stack = read(step);
             let job = &mut stack.services[0].task;
-            job.restart.condition = model::spec::RestartCondition::OnFailure;
+            job.restart.condition = RestartCondition::OnFailure;
             job.depends_on = vec![Dependency {
                 service: "shop_web".into(),
                 ..Dependency::default()
@@ -316,7 +361,7 @@ fn a_crashing_migration_and_its_dependency_can_be_corrected_at_any_moment() {
 fn a_retry_that_outlasts_the_failures_is_guarded_until_a_user_stops_it() {
     let (mut sim, mut first) = (Sim::new(1), project("a,a,job,runs:brief"));
     sim.write_at(Level::OURS);
-    first.services[0].task.restart.condition = model::spec::RestartCondition::OnFailure;
+    first.services[0].task.restart.condition = RestartCondition::OnFailure;
     let made = admit::deploy_stack(&sim.state, first, true, sim.now, &mut sim.ids);
     sim.commit(made.unwrap().txn);
     sim.run(15);
