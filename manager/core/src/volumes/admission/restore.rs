@@ -122,10 +122,13 @@ impl<'a> ContentsChoice<'a> {
 
     /// `advice` follows the hint at the history.
     fn lacks_with_advice(&self, name: &str, what: &str, advice: &str) -> Refusal {
-        let mut way_out = format!("choose an ID from `rswarm volume history {name}`");
-        if !self.request.backups.from.is_empty() {
+        let has_place = !self.request.backups.from.is_empty();
+        let from = if has_place { " --from …" } else { "" };
+        let mut way_out = format!("choose an ID from `rswarm volume history {name}{from}`");
+        // Another volume is looked up only after the named one was found there.
+        if has_place && name == self.request.name {
             way_out = format!(
-                "the repository must be the folder {name} below --from, so leave that name out there; or {way_out} --from …"
+                "the repository must be the folder {name} below --from, so leave that name out there; or {way_out}"
             );
         }
         let history = self.histories.get(name).cloned().unwrap_or_default();
@@ -133,7 +136,7 @@ impl<'a> ContentsChoice<'a> {
     }
 
     /// The refusal for a volume of the group `names` that lacks the contents of `line`. The others must go back together.
-    fn lacks_twin(&self, name: &str, names: &[String], line: &SavedVolume) -> Refusal {
+    fn lacks_twin(&self, name: &str, names: &[String], line: &'a SavedVolume) -> Refusal {
         let what = format!("contents {} of the same point in time", line.id);
         let arguments = |own: &String| {
             let twin = self.twin(own, line)?;
@@ -154,8 +157,11 @@ impl<'a> ContentsChoice<'a> {
         self.lacks_with_advice(name, &what, &advice)
     }
 
-    /// The line of a volume with the same contents as `line`, in the same place.
-    fn twin(&self, name: &str, line: &SavedVolume) -> Option<&'a SavedVolume> {
+    /// The line of a volume with the same contents as `line`, in the same place. `line` is of the named volume.
+    fn twin(&self, name: &str, line: &'a SavedVolume) -> Option<&'a SavedVolume> {
+        if name == self.request.name {
+            return Some(line);
+        }
         // A backup that was repeated after a crash can have one ID for two points in time.
         let is_of_same_time = |own: &SavedVolume| line.node.is_some() || own.at == line.at;
         self.lines(name).find(|own| {
@@ -163,8 +169,13 @@ impl<'a> ContentsChoice<'a> {
         })
     }
 
+    /// Orders the lines of the named volume: one that all of `names` have beats the others, and then the newer one wins.
+    fn rank(&self, names: &[String], line: &'a SavedVolume) -> (bool, Timestamp) {
+        (names.iter().all(|name| self.twin(name, line).is_some()), line.at)
+    }
+
     /// Refuses a snapshot that also covers volumes outside the group `names`. Only its ID and time say so, which is too little to replace them.
-    fn check_whole(&self, names: &[String], line: &SavedVolume) -> Result<(), Refusal> {
+    fn check_whole(&self, names: &[String], line: &'a SavedVolume) -> Result<(), Refusal> {
         let (name, id) = (&self.request.name, &line.id);
         let mut others = self.request.former_mates(self.state, names);
         let mut problems = others
@@ -190,7 +201,7 @@ impl<'a> ContentsChoice<'a> {
     fn latest(&self, names: &[String]) -> Result<&'a SavedVolume, Refusal> {
         let name = &self.request.name;
         let backups = || self.lines(name).filter(|line| line.node.is_none());
-        let rank = |line: &&SavedVolume| (names.iter().all(|name| self.twin(name, line).is_some()), line.at);
+        let rank = |line: &&'a SavedVolume| self.rank(names, line);
         let newest = backups()
             .max_by_key(rank)
             .ok_or_else(|| self.lacks(name, "backup"))?;
@@ -227,8 +238,8 @@ impl<'a> ContentsChoice<'a> {
         )))
     }
 
-    /// The line of the named volume with the ID of the request. Of a backup that was repeated, that is the newest.
-    fn exact(&self, node: Option<NodeId>) -> Result<&'a SavedVolume, Refusal> {
+    /// The line of the named volume with the ID of the request. Of a backup that was repeated, that is the one with the best [`Self::rank`].
+    fn exact(&self, names: &[String], node: Option<NodeId>) -> Result<&'a SavedVolume, Refusal> {
         let RestoreRequest { name, id, .. } = self.request;
         let mut found = self
             .histories
@@ -238,26 +249,26 @@ impl<'a> ContentsChoice<'a> {
         if node.is_some() && found.iter().any(|line| line.node == node) {
             found.retain(|line| line.node == node);
         }
-        let newest = *found
+        let best = *found
             .iter()
-            .max_by_key(|line| line.at)
+            .max_by_key(|line| self.rank(names, line))
             .ok_or_else(|| self.lacks(name, &format!("snapshot or backup {id:.80}")))?;
         if found
             .iter()
-            .any(|line| (&line.id, line.node, &line.life) != (&newest.id, newest.node, &newest.life))
+            .any(|line| (&line.id, line.node, &line.life) != (&best.id, best.node, &best.life))
         {
-            let way_out = newest
+            let way_out = best
                 .node
                 .map_or("give more of restic's ID", |_| "choose one with --node");
             return Err(Refusal::invalid(format!(
                 "volume {name} has several contents with the ID {id}: {way_out}"
             )));
         }
-        match newest
+        match best
             .node
             .filter(|holder| node.is_some_and(|node| node != *holder))
         {
-            None => Ok(newest),
+            None => Ok(best),
             Some(holder) => Err(Refusal::invalid(format!(
                 "volume {name}: {id} is on {}, and can be restored only there: leave out --node, and move the volume afterwards",
                 host_name(self.state, holder)
@@ -292,9 +303,10 @@ impl<'a> ContentsChoice<'a> {
                 );
             }
         }
+        let backed_up = Vec::from_iter(places.keys().cloned());
         let line = match self.request.id.as_str() {
-            LATEST => self.latest(&Vec::from_iter(places.keys().cloned()))?,
-            _ => self.exact(node)?,
+            LATEST => self.latest(&backed_up)?,
+            _ => self.exact(&backed_up, node)?,
         };
         let mut sources = Vec::new();
         for name in names {
