@@ -25,7 +25,8 @@ fn is_on_trial(service: &Service, config: &UpdateConfig, tasks: &SlotTasks) -> b
         || service.update.as_ref().is_some_and(awaits_canaries)
 }
 
-/// Whether a task of the new spec has run in a slot. While the slot [`is_on_trial`], only the tasks that its deadline judges count.
+/// Whether a task of the new spec has run in a slot. While the slot [`is_on_trial`], a task does not count
+/// if it was taken away, or ended before `deadlines_from`.
 fn ran(service: &Service, deadlines_from: Timestamp, config: &UpdateConfig, tasks: &SlotTasks) -> bool {
     let is_judged = |t: &Task| is_attempt(service, deadlines_from, t) && (t.is_live() || ended_by_itself(t));
     let counts = |t: &Task| is_judged(t) || !is_on_trial(service, config, tasks);

@@ -445,6 +445,7 @@ fn a_crash_before_a_resume_does_not_spare_a_canary_its_deadline() {
     assert_eq!(sim.rollout(), Some(UpdateState::Updating));
     sim.run(80);
     assert_eq!(sim.rollout(), Some(UpdateState::Paused));
+    assert!(sim.web().update.as_ref().unwrap().timed_out);
 }
 
 #[test]
