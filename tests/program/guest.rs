@@ -241,6 +241,16 @@ fn hygiene(machines: &Machines) -> Result<(), Failed> {
     equal(processes_in(machines.folder()), Vec::new())
 }
 
+/// Kills the daemon, and waits for its end. It holds the lock on its data folder until then.
+fn kill_daemon(guest: &mut Guest) -> Result<(), Failed> {
+    let pid = guest.ok("pidof rswarm | tr ' ' '\\n' | sort -n | while read p; do grep -q daemon /proc/$p/cmdline && echo $p; done | head -n 1")?;
+    let pid: u32 = pid.trim().parse()?;
+    guest.ok(&format!("kill -9 {pid}"))?;
+    let left = format!("ls -d /proc/{pid} 2>/dev/null; true");
+    guest.until("the daemon has ended", PATIENCE, &left, str::is_empty)?;
+    Ok(())
+}
+
 /// A guest that is a cluster of its own with an image.
 fn host(machines: &Machines, age: Age) -> Result<Guest, Failed> {
     let mut guest = machines.guest("a", 1, age)?;
@@ -313,7 +323,7 @@ fn limits_hold(guest: &mut Guest) -> Result<(), Failed> {
     equal((0.4..=0.6).contains(&share), true).map_err(|_| format!("0.5 CPUs came out as {share:.2}"))?;
     // A daemon that was killed finds its containers, whose groups it did not make.
     let pid = guest.ok(&format!("cat {group}cgroup.procs"))?;
-    guest.ok("kill -9 $(pidof rswarm | tr ' ' '\\n' | sort -n | head -n 1)")?;
+    kill_daemon(guest)?;
     guest.ok("setsid rswarm daemon >/run/daemon.log 2>&1 &")?;
     guest.until("the daemon answers", PATIENCE, "rswarm service ls", |t| {
         t.contains("1/1")
@@ -609,8 +619,7 @@ fn both_encrypt(machines: &Machines, a: &mut Guest, b: &mut Guest) -> Result<(),
     // What the kernel does goes on without a daemon, and the next one finds it.
     let key = "rswarm node inspect b --format '{{.Description.WireGuardKey}}'";
     let before = a.ok(key)?;
-    let stop = "for p in $(pidof rswarm); do grep -q daemon /proc/$p/cmdline && kill -9 $p; done; true";
-    b.ok(stop)?;
+    kill_daemon(b)?;
     let (_, with) = ask_other(machines, a, "dark")?;
     equal(with, 0)?;
     b.ok("setsid rswarm daemon >/run/daemon.log 2>&1 &")?;
@@ -620,7 +629,7 @@ fn both_encrypt(machines: &Machines, a: &mut Guest, b: &mut Guest) -> Result<(),
     equal(with, 0)?;
     equal(a.ok(key)?, before.clone())?;
     // One kernel can, and the other may not: on the wire it is the same.
-    b.ok(stop)?;
+    kill_daemon(b)?;
     b.ok("setsid rswarm daemon --wireguard userspace >/run/daemon.log 2>&1 &")?;
     b.until("the daemon answers", PATIENCE, "rswarm info", |_| true)?;
     a.until("b has another key", PATIENCE, key, |now| now != before)?;
