@@ -216,10 +216,6 @@ fn a_failed_migration_holds_nothing_back_in_a_rollback_to_a_good_revision() {
         assert_eq!(back.warnings.concat().contains("start anyway"), image == "a");
         sim.commit(with_failing_migration(back.txn, RestartCondition::None));
         sim.run(150);
-        let image_of_db = |sim: &Sim| {
-            let task = sim.tasks("shop_db").into_iter().find(|t| t.is_running());
-            task.unwrap().spec.container.image.clone()
-        };
         assert_eq!(image_of_db(&sim), image, "{script}");
 
         // A deploy with --no-deps does not wait for it either.
@@ -259,6 +255,12 @@ fn no_deps_keeps_the_migration_of_a_rollback_that_completes_at_its_second_try() 
     deploy_without_migration(&mut sim);
     let db = sim.state.services().find(|s| s.spec.name == "shop_db").unwrap();
     assert_eq!(db.spec.task.depends_on.len(), 1);
+    assert_eq!(image_of_db(&sim), "c");
+}
+
+fn image_of_db(sim: &Sim) -> &str {
+    let task = sim.tasks("shop_db").into_iter().find(|t| t.is_running());
+    &task.unwrap().spec.container.image
 }
 
 /// A rollback whose old migration refuses the newer data.

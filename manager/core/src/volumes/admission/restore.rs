@@ -414,14 +414,12 @@ pub fn restore_volume(
         node: Some(node),
     };
     let mut warnings = side_effects(state, &group, target, &work);
-    if request.id == LATEST
-        && choice
-            .lines(name)
-            .any(|other| other.node.is_none() && other.at > line.at)
-    {
+    let is_meant = |other: &SavedVolume| request.id == LATEST || request.id == other.id;
+    let is_newer = |other: &&SavedVolume| other.node == line.node && other.at > line.at && is_meant(other);
+    if let Some(newer) = choice.lines(name).filter(is_newer).max_by_key(|other| other.at) {
         warnings.push(format!(
-            "volume {name} has a newer backup than {}, but the other volumes of its group lack that one",
-            line.id
+            "volume {name} has a newer backup, {:.8}, but the other volumes of its group lack that one",
+            newer.restic_id
         ));
     }
     let (mut admitted, work) = begun(group, target, work);

@@ -241,6 +241,7 @@ fn a_restore_takes_one_point_in_time_of_the_group() {
     check(&hosts, &[
         ("restore data latest | data:b1 wal:b1 data:b2 wal:b2 data:s@1 wal:s@1", "ok data+wal b2 on 1"),
         ("restore data latest | data:b1 wal:b1 data:b2", "ok data+wal b1 on 1. volume data has a newer backup"),
+        ("restore data b1 | data:b1 wal:b1 data:b1+5", "ok data+wal b1 on 1. volume data has a newer backup, abcd2ef,"),
         ("restore data latest only= | data:b1 wal:b1 data:b2", "ok data b2 on 1. volume wal keeps its contents"),
         ("restore data latest | data:b1 wal:b2", "volume wal has no contents b1 of the same point in time: choose an ID from `rswarm volume history wal`, or restore data alone"),
         ("restore data b1 | data:b1 wal:b1+5", "volume wal has no contents b1 of the same point in time"),
