@@ -243,7 +243,7 @@ fn hygiene(machines: &Machines) -> Result<(), Failed> {
 
 /// Kills the daemon, and waits for its end. It holds the lock on its data folder until then.
 fn kill_daemon(guest: &mut Guest) -> Result<(), Failed> {
-    let pid = guest.ok("pidof rswarm | tr ' ' '\\n' | sort -n | while read p; do grep -q daemon /proc/$p/cmdline && echo $p; done | head -n 1")?;
+    let pid = guest.ok("pidof rswarm | tr ' ' '\\n' | sort -n | while read p; do grep -qs daemon /proc/$p/cmdline && echo $p; done | head -n 1")?;
     let pid: u32 = pid.trim().parse()?;
     guest.ok(&format!("kill -9 {pid}"))?;
     let left = format!("ls -d /proc/{pid} 2>/dev/null; true");

@@ -716,6 +716,17 @@ fn a_new_place_needs_a_host_before_its_bucket() {
 }
 
 #[test]
+fn an_older_backup_that_the_user_names_causes_no_warning() {
+    for line in [
+        "restore data b1 | data:b1 wal:b1 data:b2 wal:b2",
+        "restore data abcd0ef | data:b1 wal:b1 data:b1+5",
+    ] {
+        let said = answer(&with_backups(), line);
+        assert!(said.starts_with("ok") && !said.contains("newer backup"), "{said}");
+    }
+}
+
+#[test]
 fn a_restore_cannot_reach_another_backup_with_the_same_id() {
     for (line, restic_id) in [
         ("restore data b1 only= | data:b1 data:hidden", "abcd0ef"),
