@@ -257,15 +257,16 @@ mod tests {
             .enable_all()
             .build()
             .unwrap();
-        let run = |line: &str| {
-            assert!(
-                Command::new("sh").args(["-ec", line]).status().unwrap().success(),
-                "{line}"
-            )
+        // Not through a shell: BusyBox would take its own `ip`, which does not understand these lines.
+        let ip = |line: &str| {
+            let status = Command::new("ip").args(line.split(' ')).status().unwrap();
+            assert!(status.success(), "ip {line}");
         };
+        let forward = |to: u8| std::fs::write("/proc/sys/net/ipv4/ip_forward", to.to_string()).unwrap();
         let check = || {
-            run("echo 0 >/proc/sys/net/ipv4/ip_forward");
-            run("ip link add vpn up type veth peer name far; ip link add virbr0 up type bridge");
+            forward(0);
+            ip("link add vpn up type veth peer name far");
+            ip("link add virbr0 up type bridge");
             let config = DataplaneConfig {
                 name: "r3".into(),
                 state_dir: state.clone(),
@@ -277,20 +278,22 @@ mod tests {
             let plane = runtime.block_on(Dataplane::open(config)).unwrap();
             let boot = |forwards: u8| {
                 std::fs::write(super::record(&state, super::Family::V4), "another boot").unwrap();
-                run(&format!("echo {forwards} >/proc/sys/net/ipv4/ip_forward"));
+                forward(forwards);
                 runtime.block_on(plane.repair()).unwrap();
                 let limited = super::limited_interfaces(&state, super::Family::V4).unwrap();
                 ["vpn", "virbr0", "hub"].map(|name| limited.contains(name))
             };
-            run("ip link add hub up type veth peer name spoke");
+            ip("link add hub up type veth peer name spoke");
             runtime.block_on(plane.repair()).unwrap();
-            run("ip link del vpn; ip link del virbr0; ip link del hub");
+            for link in ["vpn", "virbr0", "hub"] {
+                ip(&format!("link del {link}"));
+            }
             assert_eq!(boot(0), [true, false, true]);
             assert_eq!(boot(1), [false; 3], "the owner has turned forwarding on");
             assert_eq!(boot(0), [true, false, true]);
             std::fs::remove_file(super::lasting_record(&state, super::Family::V4)).unwrap();
             boot(0);
-            run("ip link add hub up type veth peer name spoke");
+            ip("link add hub up type veth peer name spoke");
             let limited = super::limited_interfaces(&state, super::Family::V4).unwrap();
             assert!(!limited.contains("hub"), "an upgrade cuts off no VPN server");
             runtime.block_on(plane.destroy()).unwrap();
