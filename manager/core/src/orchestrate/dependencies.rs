@@ -321,8 +321,9 @@ fn check_not_changing(
     spec: &TaskSpec,
     changes: impl Fn(&Service) -> bool,
 ) -> Result<(), String> {
-    for dependency in (spec.depends_on.iter()).filter(|d| stalled_migration(state, d).is_none()) {
-        let Some(service) = changing(state, dependency, &changes) else {
+    for dependency in &spec.depends_on {
+        let is_awaited = |_: &_| stalled_migration(state, dependency).is_none();
+        let Some(service) = changing(state, dependency, &changes).filter(is_awaited) else {
             continue;
         };
         if let Some(update) = &service.update {

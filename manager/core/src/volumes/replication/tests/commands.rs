@@ -229,6 +229,7 @@ fn the_advice_for_a_partly_saved_group_keeps_one_point_in_time() {
     check(&hosts, &[
         ("restore data s | data:s@1 wal:s@1", "stop their services, and repeat the command for each, without --group. In place of the volume and the ID, give `--only data s`, then `--only wal s`"),
         ("restore data latest | data:b1 wal:b1", "give `--only data abcd0ef`, then `--only wal abcd1ef`"),
+        ("restore data abcd0ef only= | data:b1 wal:b1", "ok data b1"),
         ("restore data latest from=/b secret=key | data:b1 wal:b1", "point in time: choose an ID from `rswarm volume history new --from …`. To restore the others"),
         ("restore data s | data:s@1", "or restore data alone with --only"),
     ]);
