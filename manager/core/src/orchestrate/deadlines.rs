@@ -16,20 +16,26 @@ use super::stop_budget::{StopBudget, is_stopping, stopped_at};
 use super::{SlotTasks, by_slot, port_wait};
 use crate::state::Scratch;
 
-/// Whether a new task that a drain or a lost host takes away leaves its slot untried, so that its successor is judged as if it
-/// were the first. That holds while the old task serves, and while the rollout awaits its canaries.
-fn is_on_trial(service: &Service, config: &UpdateConfig, tasks: &SlotTasks) -> bool {
+/// Whether a new task leaves its slot untried, because a drain or a lost host has taken it away, or it ended before `deadlines_from`.
+/// Its successor is then judged as the first attempt. This applies only while the old task serves, or the rollout awaits its canaries.
+fn leaves_untried(
+    service: &Service,
+    deadlines_from: Timestamp,
+    config: &UpdateConfig,
+    tasks: &SlotTasks,
+    task: &Task,
+) -> bool {
     let awaits_canaries =
         |u: &UpdateStatus| u.state == UpdateState::Updating && canaries(u, config).is_some();
-    tasks.iter().any(|t| t.is_live() && !service.is_current(t))
-        || service.update.as_ref().is_some_and(awaits_canaries)
+    let is_judged = is_attempt(service, deadlines_from, task) && (task.is_live() || ended_by_itself(task));
+    !is_judged
+        && (tasks.iter().any(|t| t.is_live() && !service.is_current(t))
+            || service.update.as_ref().is_some_and(awaits_canaries))
 }
 
-/// Whether a task of the new spec has run in a slot. While the slot [`is_on_trial`], a task does not count
-/// if it was taken away, or ended before `deadlines_from`.
+/// Whether a task of the new spec has run in a slot, other than one that [`leaves_untried`].
 fn ran(service: &Service, deadlines_from: Timestamp, config: &UpdateConfig, tasks: &SlotTasks) -> bool {
-    let is_judged = |t: &Task| is_attempt(service, deadlines_from, t) && (t.is_live() || ended_by_itself(t));
-    let counts = |t: &Task| is_judged(t) || !is_on_trial(service, config, tasks);
+    let counts = |t: &Task| !leaves_untried(service, deadlines_from, config, tasks, t);
     (tasks.iter()).any(|t| of_rollout(service, t) && t.running_at.is_some() && counts(t))
 }
 
@@ -48,9 +54,10 @@ pub(super) fn deadline_of(
             .as_ref()
             .is_some_and(|u| u.failed_slots.contains(&t.slot))
     };
-    let begins_anew =
-        is_on_trial(service, config, tasks) && !attempts().any(|t| ended_by_itself(t) || is_listed(t));
-    let mut new = attempts().filter(|t| t.is_live() || !begins_anew);
+    // A short history keeps only the first attempt for sure, so after a failure the deadline counts from that one.
+    let has_failed = attempts().any(|t| ended_by_itself(t) || is_listed(t));
+    let mut new =
+        attempts().filter(|t| has_failed || !leaves_untried(service, deadlines_from, config, tasks, t));
     let first = new.next().filter(|_| !config.progress_deadline.is_zero())?;
     // When a ready task becomes unready, the deadline starts again.
     let unready_at = (tasks.iter()).filter_map(|t| t.unready_at.filter(|_| is_unready(service, t)));
