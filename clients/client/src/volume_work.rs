@@ -6,7 +6,7 @@ use std::time::Duration;
 use proto::control::ClusterVolume;
 use proto::types::{WorkKind, WorkOutcome};
 
-use crate::volumes::{size, span, step};
+use crate::volumes::{short_id, size, span, step};
 
 /// Work that has succeeded.
 pub struct FinishedWork {
@@ -152,8 +152,9 @@ impl FinishedWork {
     /// The result of a restore.
     pub fn restored(&self, id: &str, node: &str) -> String {
         format!(
-            "Restored {} from {id} on {node}.{}",
+            "Restored {} from {} on {node}.{}",
             self.names(),
+            short_id(id),
             self.downtime()
         )
     }

@@ -133,6 +133,12 @@ pub fn work(volume: &ClusterVolume) -> String {
     volume.details.as_ref().and_then(step).unwrap_or_default()
 }
 
+/// The ID of a snapshot or backup as `volume history` shows it: of restic's 64 digits, the first 8.
+pub fn short_id(id: &str) -> &str {
+    let is_of_restic = id.len() == 64 && id.bytes().all(|digit| digit.is_ascii_hexdigit());
+    if is_of_restic { &id[..8] } else { id }
+}
+
 /// The step of the work with this number; absent if it is not in progress.
 pub fn step(details: &VolumeDetails, number: u64) -> Option<String> {
     if let Some(handover) = details
@@ -143,7 +149,9 @@ pub fn step(details: &VolumeDetails, number: u64) -> Option<String> {
         let target = &handover.target;
         return Some(match (handover.phase(), &handover.restore) {
             (HandoverPhase::Copying, None) => format!("copying to {target}"),
-            (HandoverPhase::Copying, Some(source)) => format!("restoring {} on {target}", source.id),
+            (HandoverPhase::Copying, Some(source)) => {
+                format!("restoring {} on {target}", short_id(&source.id))
+            }
             (HandoverPhase::Stopping, _) => "stopping the tasks".into(),
             (HandoverPhase::Finishing, None) => "sending the last changes".into(),
             (HandoverPhase::Finishing, Some(_)) => "replacing the folder".into(),
@@ -214,6 +222,14 @@ mod tests {
             (7_441_000_000, "2h5m0s"),
         ] {
             assert_eq!(span(Duration::from_micros(micros)), wanted);
+        }
+    }
+
+    #[test]
+    fn only_the_id_of_restic_is_cut() {
+        assert_eq!(short_id(&"0a".repeat(32)), "0a0a0a0a");
+        for id in ["before-the-upgrade".to_owned(), "é".repeat(32)] {
+            assert_eq!(short_id(&id), id);
         }
     }
 

@@ -198,7 +198,7 @@ pub enum HandoverPhase {
 pub struct RestoreSource {
     /// Name of the volume whose contents these were.
     pub volume: String,
-    /// The ID in `volume history`.
+    /// The ID in `volume history`; restic's full ID if that one may mean several backups.
     pub id: String,
     /// The place of the backup; absent: the contents are on the disk of the target.
     pub backup: Option<BackupSpec>,

@@ -95,7 +95,11 @@ pub(crate) fn a_database_comes_back(bed: &Bed) -> Outcome {
 
     a_snapshot_is_restored(postgres, &id, &in_snapshot)?;
     fs::remove_dir_all(postgres.data(2).join("odd"))?;
+    let damaged_record = format!("{place}/postgres_wal/snapshots/{}", "0".repeat(64));
+    fs::write(&damaged_record, [0; 200])?;
+    postgres.refused("restore --group", "latest", "surely the newest")?;
     postgres.ok("restore --group", &backup)?;
+    fs::remove_file(damaged_record)?;
     postgres.writes_on(2)?;
     has_all("the restored backup", &postgres.rows(2)?, &in_backup)?;
     equal(

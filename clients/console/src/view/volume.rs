@@ -164,7 +164,7 @@ pub(crate) fn overview(volume: &ClusterVolume, now: Timestamp) -> Markup {
         ),
     ];
     let outcomes = html! { @for outcome in details.outcomes.iter().rev() { tr {
-        td { (words::work_kind(outcome.kind())) " " span.mono { (outcome.id) } }
+        td { (words::work_kind(outcome.kind())) " " span.mono { (words::short_id(&outcome.id)) } }
         td { (ago(Timestamp(outcome.at_ms), now)) }
         td { (outcome.node) }
         td.wrap { @if outcome.error.is_empty() { (badge(Tone::Good, "Done")) } @else { (badge(Tone::Bad, "Failed")) " " (sentence(&outcome.error)) } }
@@ -197,8 +197,9 @@ pub(crate) fn history(
         td { @if saved.kind() == SavedKind::Backup { (format!("restic {:.8}", saved.restic_id)) } @else { (saved.node) } }
         td.wrap { (cut(&saved.note)) }
         td.num { @if may_restore {
-            // Only the ID of restic tells two backups of one name apart.
-            @let is_shared = !saved.restic_id.is_empty() && history.saved.iter().filter(|other| other.id == saved.id).count() > 1;
+            // Only the ID of restic tells two backups of one name apart. The other one may be unread.
+            @let may_have_twin = !history.problems.is_empty() || history.saved.iter().filter(|other| other.id == saved.id).count() > 1;
+            @let is_shared = !saved.restic_id.is_empty() && may_have_twin;
             a href={ (path("volumes", &volume.name)) "/restore?id=" (parts::encoded(if is_shared { &saved.restic_id } else { &saved.id })) } { "Restore…" }
         } }
     } } };

@@ -174,6 +174,32 @@ impl<'a> ContentsChoice<'a> {
         (names.iter().all(|name| self.twin(name, line).is_some()), line.at)
     }
 
+    fn has_unread_backups(&self, name: &str) -> bool {
+        self.histories.get(name).is_some_and(|own| own.has_unread_backups)
+    }
+
+    /// Refuses the backup `line` if one of `names` has a later one with its ID, and each of the others has it too or may have it unread.
+    fn check_not_repeated(&self, names: &[String], line: &SavedVolume) -> Result<(), Refusal> {
+        let times = |name: &String| {
+            let same = |own: &&SavedVolume| (&own.id, own.node, &own.life) == (&line.id, None, &line.life);
+            Vec::from_iter(self.lines(name).filter(same).map(|own| own.at))
+        };
+        for later in names.iter().flat_map(times).filter(|at| *at > line.at) {
+            let lacking = Vec::from_iter(names.iter().filter(|name| !times(name).contains(&later)));
+            if let Some(unread) = lacking.first()
+                && lacking.iter().all(|name| self.has_unread_backups(name))
+            {
+                let what = format!("copy of the later backup {}", line.id);
+                let advice = format!(
+                    ". To restore the earlier backup, repeat the command with the ID {:.8}",
+                    line.restic_id
+                );
+                return Err(self.lacks_with_advice(unread, &what, &advice));
+            }
+        }
+        Ok(())
+    }
+
     /// Refuses a snapshot that also covers volumes outside the group `names`. Only its ID and time say so, which is too little to replace them.
     fn check_whole(&self, names: &[String], line: &'a SavedVolume) -> Result<(), Refusal> {
         let (name, id) = (&self.request.name, &line.id);
@@ -206,12 +232,7 @@ impl<'a> ContentsChoice<'a> {
             .max_by_key(rank)
             .ok_or_else(|| self.lacks(name, "backup"))?;
         // The unreadable backup may be the newest.
-        let is_partial = |name: &&String| {
-            self.histories
-                .get(*name)
-                .is_some_and(|own| own.has_unread_backups)
-        };
-        if let Some(name) = names.iter().find(is_partial) {
+        if let Some(name) = names.iter().find(|name| self.has_unread_backups(name)) {
             return Err(self.lacks(name, "backup that is surely the newest"));
         }
         // The data of this cluster continues the last of its lives that has made backups. Backups without a life are of the first.
@@ -263,6 +284,9 @@ impl<'a> ContentsChoice<'a> {
             return Err(Refusal::invalid(format!(
                 "volume {name} has several contents with the ID {id}: {way_out}"
             )));
+        }
+        if best.node.is_none() && best.id == *id && self.rank(names, best).0 {
+            self.check_not_repeated(names, best)?;
         }
         match best
             .node
@@ -320,9 +344,12 @@ impl<'a> ContentsChoice<'a> {
                 return Err(self.lacks_twin(name, names, line));
             };
             // A repeated backup keeps its ID, and two lives or clusters with one schedule give their backups the same IDs.
+            // An unread backup may be such a rival, and the node may be able to read it.
             let is_rival = |other: &SavedVolume| other.id == own.id && other.restic_id != own.restic_id;
             let is_shared = backup.is_some()
-                && (self.lines(name).any(is_rival) || self.histories[name].hidden_ids.contains(&own.id));
+                && (self.lines(name).any(is_rival)
+                    || self.histories[name].hidden_ids.contains(&own.id)
+                    || self.has_unread_backups(name));
             sources.push(RestoreSource {
                 volume: name.clone(),
                 id: if is_shared { &own.restic_id } else { &own.id }.clone(),

@@ -677,13 +677,18 @@ fn a_volume_from_a_backup_knows_that_backup_if_it_gets_the_same_place() {
 }
 
 #[test]
-fn an_unreadable_backup_prevents_only_the_restore_of_the_latest() {
-    let hosts = with_backups();
-    check(
-        &hosts,
-        &[("restore data latest | data:b1 wal:b1 data:!", "surely the newest")],
-    );
-    decide(&hosts, "restore data b1 | data:b1 wal:b1 data:!").unwrap();
+#[rustfmt::skip]
+fn an_unreadable_backup_prevents_only_a_restore_that_could_mean_it() {
+    check(&with_backups(), &[
+        ("restore data latest | data:b1 wal:b1 data:!",            "surely the newest"),
+        ("restore data b1 | data:b1 wal:b1 data:!",                "ok data+wal b1"),
+        ("restore data b1 | data:b1 wal:b1 data:b1+5 wal:!",       "volume wal has no copy of the later backup b1"),
+        ("restore data b1 | data:b1 wal:b1 wal:b1+5 data:!",       "repeat the command with the ID abcd0ef"),
+        ("restore data b1 | data:b1 wal:b1+5 data:!",              "volume wal has no contents b1"),
+        ("restore data b1 | data:b1 wal:b1 data:b1+5 data:!",      "ok data+wal b1"),
+        ("restore data abcd0ef | data:b1 wal:b1 data:b1+5 wal:!",  "ok data+wal b1"),
+        ("restore data b1 | data:b1 data:b1+5 wal:b1+5 wal:!",     "ok data+wal b1"),
+    ]);
 }
 
 #[test]
@@ -731,6 +736,7 @@ fn an_older_backup_that_the_user_names_causes_no_warning() {
 fn a_restore_cannot_reach_another_backup_with_the_same_id() {
     for (line, restic_id) in [
         ("restore data b1 only= | data:b1 data:hidden", "abcd0ef"),
+        ("restore data b1 only= | data:b1 data:!", "abcd0ef"),
         ("restore data abcd0ef only= | data:b1 data:b1+5", "abcd0ef"),
         ("restore data b1 only= | data:b1 data:b1+5", "abcd1ef"),
         ("restore data latest | data:b1 wal:b1 data:b1+5", "abcd0ef"),
