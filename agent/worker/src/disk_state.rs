@@ -107,13 +107,6 @@ pub fn disk_facts(data_dir: &Path) -> Option<DiskFacts> {
     both.max_by_key(|disk| (disk.severity(), !disk.fault.is_empty()))
 }
 
-/// Why the disk of the data folder takes no writes, such as `is read-only`; `None` if it takes them. Blocks for up to 10 s on a file server.
-pub fn data_folder_fault(data_dir: &Path) -> Option<String> {
-    let host = HostDisks::read();
-    let (disk, _) = host.facts(&host.without_links(data_dir))?;
-    Some(disk.fault).filter(|fault| !fault.is_empty())
-}
-
 #[cfg(test)]
 mod tests {
     use rustix::mount::{MountFlags, UnmountFlags, mount, mount_remount, unmount};

@@ -67,7 +67,7 @@ mod metrics;
 pub use ::image::RegistrySettings;
 pub use agent::{Agent, AgentConfig, AgentError, ContainerSettings};
 pub use causes::chain;
-pub use disk_state::{data_folder_fault, disk_facts};
+pub use disk_state::disk_facts;
 pub use docker_folder::{firewall_warning, may_have_docker};
 pub use floating::run_address_keeper;
 pub use host_api::{ControlService, HostService, registry_check};

@@ -7,6 +7,7 @@
 #[cfg(target_os = "linux")]
 mod confined;
 mod data_folder;
+mod empty_folder;
 pub mod kernel_paths;
 #[cfg(target_os = "linux")]
 mod project_paths;
@@ -19,6 +20,7 @@ use std::path::{Path, PathBuf};
 #[cfg(target_os = "linux")]
 pub use confined::open_confined;
 pub use data_folder::{data_set_aside, folder_id, lacks_data};
+pub use empty_folder::make_empty_folder;
 #[cfg(target_os = "linux")]
 pub use project_paths::open_project_path;
 

@@ -9,6 +9,7 @@ mod kept_sockets;
 mod metrics;
 mod panics;
 mod settings;
+mod stopped_manager;
 mod tls_listener;
 mod user_port;
 
@@ -60,9 +61,6 @@ const TRIM_EVERY: Duration = Duration::from_secs(30);
 
 /// Pause before the next attempt when this node could not change its role.
 const ROLE_RETRY: Duration = Duration::from_secs(2);
-
-/// Time between two looks at the disk of a manager that has stopped.
-const DISK_RETRY: Duration = Duration::from_secs(1);
 
 /// The options of the daemon.
 #[derive(clap::Args)]
@@ -263,9 +261,7 @@ async fn run_until_signal(args: Args, socket: PathBuf) -> Result<u8, DaemonError
     let _lock = lock(&data)?;
     // The usual folder for temporary files is memory on many hosts. An image or a repository may be larger than that.
     let temporary = data.join("tmp");
-    let _ = fs::remove_dir_all(&temporary);
-    (fs::DirBuilder::new().mode(0o700).create(&temporary))
-        .map_err(problem("create the folder", &temporary))?;
+    files::make_empty_folder(&temporary).map_err(problem("create the folder", &temporary))?;
     let _ = tempfile::env::override_temp_dir(&temporary);
     let hostname = args
         .hostname
@@ -390,7 +386,7 @@ async fn run_until_signal(args: Args, socket: PathBuf) -> Result<u8, DaemonError
         () = watchdog => 0,
         _ = term.recv() => 0,
         _ = int.recv() => 0,
-        code = restart_is_due(&manager, &data) => code,
+        code = stopped_manager::restart_is_due(&manager, &data) => code,
     };
     users.abort();
     polls.abort();
@@ -417,26 +413,6 @@ async fn run_until_signal(args: Args, socket: PathBuf) -> Result<u8, DaemonError
     server.abort();
     let _ = fs::remove_file(&socket);
     Ok(code)
-}
-
-/// Returns the exit code when the manager has stopped, and a new daemon could start. On a disk that takes no writes it could not, so this daemon
-/// stays: its agent tells the other managers about the disk, and can hand over the volumes.
-async fn restart_is_due(manager: &Manager, data: &Path) -> u8 {
-    let code = manager.stopped().await;
-    let fault = || {
-        let data = data.to_owned();
-        tokio::task::spawn_blocking(move || agent_worker::data_folder_fault(&data))
-    };
-    if let Ok(Some(why)) = fault().await {
-        tracing::error!(
-            "the manager has stopped, because the disk of {} {why}. The daemon exits when the disk takes writes again",
-            data.display()
-        );
-        while matches!(fault().await, Ok(Some(_))) {
-            tokio::time::sleep(DISK_RETRY).await;
-        }
-    }
-    code
 }
 
 /// Waits until this node can read its key, and then calls [`serve_port`]. Never returns if a locked manager leaves its cluster.

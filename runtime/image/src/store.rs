@@ -184,10 +184,10 @@ impl ImageStore {
     /// # Errors
     /// [`StoreError::Io`] if the folder cannot be read or written.
     pub fn open(root: &Path) -> Result<Self, StoreError> {
-        let _ = fs::remove_dir_all(root.join("tmp"));
-        for folder in ["images", "layers", "blobs", "manifests", "partial", "tmp"] {
+        for folder in ["images", "layers", "blobs", "manifests", "partial"] {
             fs::create_dir_all(root.join(folder)).map_err(at(&root.join(folder)))?;
         }
+        files::make_empty_folder(&root.join("tmp")).map_err(at(&root.join("tmp")))?;
         let file = root.join("references.json");
         let references = match fs::read(&file) {
             Ok(text) => serde_json::from_slice(&text)

@@ -53,15 +53,17 @@ impl Disks {
 
     /// Mounts an empty disk at the data folder of a host.
     pub(crate) fn give(self, host: &Host) -> Outcome {
-        let make = match self {
+        let (make, finish) = match self {
             Self::Tmpfs => return mount_tmpfs(&host.data()),
-            Self::Ext4 => "mkfs.ext4 -q -m 0 -E lazy_itable_init=0",
-            Self::Btrfs => "mkfs.btrfs -q -m single",
+            Self::Ext4 => ("mkfs.ext4 -q -m 0 -E lazy_itable_init=0", ""),
+            // The first 8 MiB for metadata are mostly a reserve, so chance would decide whether a full disk takes an empty file.
+            // The balance replaces them with 64 MiB.
+            Self::Btrfs => ("mkfs.btrfs -q -m single", "btrfs -q balance start -m $0"),
         };
         let folder = "mkdir -p $0.disk; mountpoint -q $0.disk || mount -t tmpfs disk $0.disk";
         shell(
             host,
-            &format!("{folder}; truncate -s 600m $0.disk/next; {make} $0.disk/next; {INSERT}"),
+            &format!("{folder}; truncate -s 600m $0.disk/next; {make} $0.disk/next; {INSERT}\n{finish}"),
         )
     }
 

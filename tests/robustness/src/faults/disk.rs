@@ -60,19 +60,20 @@ pub(crate) const FAULTS: &[Action] = &[
 ];
 
 fn fill(turn: &Turn) -> Outcome {
-    let world = turn.world;
+    let (world, earlier_stops) = (turn.world, manager_stops(turn));
     world.attempt(
         turn.host,
         "fallocate -l $(df -B1 --output=avail $DATA | tail -1) $DATA/filler; cat /dev/zero >>$DATA/filler",
     )?;
     sleep(turn.time);
     let checked = absence::of_room(turn);
-    // Btrfs frees the space only with its next transaction.
-    world.insist(turn.host, "rm -f $DATA/filler && sync -f $DATA")?;
-    // A manager that cannot write its log may end. The init system starts it again.
-    if !turn.host.is_up() {
-        world.start(turn.host)?;
-    }
+    // Btrfs can take half a minute to give the space out again.
+    let takes_writes = "head -c 16M /dev/zero >$DATA/filler && sync $DATA/filler && rm $DATA/filler";
+    world.insist(
+        turn.host,
+        &format!("rm -f $DATA/filler && sync -f $DATA && {takes_writes}"),
+    )?;
+    restart_stopped_manager(turn, earlier_stops)?;
     checked
 }
 
@@ -94,8 +95,7 @@ fn close(turn: &Turn) -> Outcome {
         host,
         &format!("{view} && mount --rbind view $DATA && umount -l view"),
     )?;
-    let stops = || host.whole_log().matches("the manager has stopped").count();
-    let earlier_stops = stops();
+    let earlier_stops = manager_stops(turn);
     remount("ro")?;
     sleep(turn.time);
     let checked = absence::of_writes(turn);
@@ -103,14 +103,23 @@ fn close(turn: &Turn) -> Outcome {
     if world.cluster.server_on(host, "bank_db") == database {
         remount("rw")?;
     }
-    // The daemon of a stopped manager exits when its disk is back. The init system starts it again.
-    if stops() > earlier_stops {
-        host.stop();
-    }
-    if !host.is_up() {
-        world.start(host)?;
-    }
+    restart_stopped_manager(turn, earlier_stops)?;
     checked
+}
+
+fn manager_stops(turn: &Turn) -> usize {
+    turn.host.whole_log().matches("the manager has stopped").count()
+}
+
+/// The daemon of a stopped manager exits when its disk is back. The init system starts it again.
+fn restart_stopped_manager(turn: &Turn, earlier_stops: usize) -> Outcome {
+    if manager_stops(turn) > earlier_stops {
+        turn.host.stop();
+    }
+    if !turn.host.is_up() {
+        turn.world.start(turn.host)?;
+    }
+    Ok(())
 }
 
 fn damage(turn: &Turn) -> Outcome {
