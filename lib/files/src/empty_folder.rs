@@ -2,17 +2,18 @@
 
 use std::fs;
 use std::io;
+use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 
-/// Makes the folder, or removes what can be removed in it. The folder itself stays, because a full btrfs would not create it again.
-/// A link in its place is replaced, and not followed.
+/// Makes the folder with the permission bits `mode`, or removes what can be removed in it. The folder itself stays, because a full
+/// btrfs would not create it again. A link in its place is replaced, and not followed.
 ///
 /// # Errors
 /// If the folder is missing and cannot be made, or cannot be listed.
-pub fn make_empty_folder(folder: &Path) -> io::Result<()> {
+pub fn make_empty_folder(folder: &Path, mode: u32) -> io::Result<()> {
     if !fs::symlink_metadata(folder).is_ok_and(|found| found.is_dir()) {
         let _ = fs::remove_file(folder);
-        return fs::create_dir(folder);
+        return fs::DirBuilder::new().mode(mode).create(folder);
     }
     for path in fs::read_dir(folder)?.flatten().map(|entry| entry.path()) {
         let _ = fs::remove_file(&path).or_else(|_| fs::remove_dir_all(&path));
@@ -36,9 +37,13 @@ mod tests {
         symlink(&other, &link).unwrap();
         let opened = fs::File::open(&tmp).unwrap();
         for folder in [tmp, link, root.path().join("new")] {
-            make_empty_folder(&folder).unwrap();
+            make_empty_folder(&folder, 0o700).unwrap();
             assert_eq!(fs::read_dir(folder).unwrap().count(), 0);
         }
+        assert_eq!(
+            fs::metadata(root.path().join("new")).unwrap().mode() & 0o777,
+            0o700
+        );
         assert_ne!(opened.metadata().unwrap().nlink(), 0);
         assert!(other.join("kept").exists());
     }

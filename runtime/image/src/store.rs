@@ -187,7 +187,7 @@ impl ImageStore {
         for folder in ["images", "layers", "blobs", "manifests", "partial"] {
             fs::create_dir_all(root.join(folder)).map_err(at(&root.join(folder)))?;
         }
-        files::make_empty_folder(&root.join("tmp")).map_err(at(&root.join("tmp")))?;
+        files::make_empty_folder(&root.join("tmp"), 0o755).map_err(at(&root.join("tmp")))?;
         let file = root.join("references.json");
         let references = match fs::read(&file) {
             Ok(text) => serde_json::from_slice(&text)
