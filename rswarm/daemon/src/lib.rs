@@ -261,7 +261,7 @@ async fn run_until_signal(args: Args, socket: PathBuf) -> Result<u8, DaemonError
     let _lock = lock(&data)?;
     // The usual folder for temporary files is memory on many hosts. An image or a repository may be larger than that.
     let temporary = data.join("tmp");
-    files::make_empty_folder(&temporary, 0o700).map_err(problem("create the folder", &temporary))?;
+    files::make_empty_folder(&temporary, 0o700).map_err(problem("prepare the folder", &temporary))?;
     let _ = tempfile::env::override_temp_dir(&temporary);
     let hostname = args
         .hostname

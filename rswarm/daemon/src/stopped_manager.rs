@@ -13,7 +13,7 @@ const RETRY: Duration = Duration::from_secs(1);
 /// Enough to need blocks of their own, and too few to take the last space from a database.
 const TRIAL_BYTES: u64 = 64 << 10;
 
-/// Returns the exit code when the manager has stopped, and a new one could write its log. On a full or broken disk it could not, so this
+/// Returns the exit code when the manager has stopped, and the disk takes writes. Until then a new manager would stop too, so this
 /// daemon stays: its agent tells the other managers about the disk, and can hand over the volumes.
 pub(crate) async fn restart_is_due(manager: &Manager, data: &Path) -> u8 {
     let code = manager.stopped().await;
