@@ -8,10 +8,9 @@ mod ssh;
 mod web;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{self, File};
+use std::fs::File;
 use std::io;
 use std::net::IpAddr;
-use std::os::unix::fs::DirBuilderExt;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -177,15 +176,9 @@ impl Git {
     /// Creates the client. It empties `folder`, and keeps its checkouts there.
     ///
     /// # Errors
-    /// The folder cannot be emptied or created.
+    /// The folder cannot be listed or created.
     pub fn new(folder: PathBuf) -> io::Result<Self> {
-        if folder.exists() {
-            fs::remove_dir_all(&folder)?;
-        }
-        fs::DirBuilder::new()
-            .recursive(true)
-            .mode(0o700)
-            .create(&folder)?;
+        files::make_empty_folder(&folder, 0o700)?;
         Ok(Self {
             opened: File::open(&folder)?,
             folder: folder.canonicalize()?,

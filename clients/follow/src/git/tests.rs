@@ -1,5 +1,6 @@
 //! Polls and checkouts with the real `git` and `sshd`, on ports of the test.
 
+use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::os::fd::OwnedFd;
