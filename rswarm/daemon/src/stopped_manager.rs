@@ -17,15 +17,17 @@ const TRIAL_BYTES: u64 = 64 << 10;
 /// daemon stays: its agent tells the other managers about the disk, and can hand over the volumes.
 pub(crate) async fn restart_is_due(manager: &Manager, data: &Path) -> u8 {
     let code = manager.stopped().await;
+    // A trial can hang in a silent file server, so this comes first.
+    tracing::error!(
+        "the manager has stopped. The daemon exits when the disk of {} takes writes",
+        data.display()
+    );
     let trial = || {
         let data = data.to_owned();
         tokio::task::spawn_blocking(move || try_to_write(&data))
     };
     if let Ok(Err(why)) = trial().await {
-        tracing::error!(
-            "the manager has stopped, and the disk of {} takes no writes: {why}. The daemon exits when the disk takes writes again",
-            data.display()
-        );
+        tracing::error!("the disk of {} takes no writes: {why}", data.display());
         while matches!(trial().await, Ok(Err(_))) {
             tokio::time::sleep(RETRY).await;
         }

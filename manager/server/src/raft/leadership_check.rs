@@ -122,6 +122,10 @@ impl Log {
         &self,
         read: impl FnOnce(&RaftState<TypeConfig>) -> T + Send + 'static,
     ) -> Option<T> {
+        // openraft logs an error for each question to a core that has stopped.
+        if self.has_failed() {
+            return None;
+        }
         let raft = self.raft.clone();
         // A separate task waits for the answer, because openraft reports an error when the caller leaves before that.
         let asked = tokio::spawn(async move { raft.with_raft_state(read).await });
