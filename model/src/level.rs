@@ -219,6 +219,8 @@ impl Level {
     pub const EXPIRED_JOBS: Self = Self(8);
     /// Lowest level at which a schedule can be suspended. An older leader would begin its runs.
     pub const SUSPENDED_JOBS: Self = Self(8);
+    /// Lowest level at which a restore records the ID of its backup in the history, beside restic's.
+    pub const LISTED_RESTORES: Self = Self(8);
     /// The highest level that this build knows. The lower ones are released, and therefore closed.
     pub const OURS: Self = Self(8);
 

@@ -322,7 +322,7 @@ classify! {
     control::VolumeHistoryReply { saved, repository, problems }
     types::SavedContents { id, kind, at_ms, bytes, node, restic_id, note, life, lineage }
     types::Handover { number, kind, target, phase, restore, began_at_ms, stopped_at_ms }
-    types::RestoreSource { volume, id, backup }
+    types::RestoreSource { volume, id, backup, listed_id }
     types::BackupSpec { to, secret, schedule, verify, timezone, keep }
     types::KeepRules { last, hourly, daily, weekly, monthly, yearly }
     types::VolumeOrder { number, kind, id, node, keeps_all }

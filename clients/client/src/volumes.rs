@@ -133,7 +133,8 @@ pub fn work(volume: &ClusterVolume) -> String {
     volume.details.as_ref().and_then(step).unwrap_or_default()
 }
 
-/// The ID of a snapshot or backup as `volume history` shows it: of restic's 64 digits, the first 8.
+/// The ID of a snapshot or backup as `volume history` shows it: of restic's 64 digits, the first 8. A restore below feature
+/// level 8 records only those.
 pub fn short_id(id: &str) -> &str {
     let is_of_restic = id.len() == 64 && id.bytes().all(|digit| digit.is_ascii_hexdigit());
     if is_of_restic { &id[..8] } else { id }
@@ -150,7 +151,8 @@ pub fn step(details: &VolumeDetails, number: u64) -> Option<String> {
         return Some(match (handover.phase(), &handover.restore) {
             (HandoverPhase::Copying, None) => format!("copying to {target}"),
             (HandoverPhase::Copying, Some(source)) => {
-                format!("restoring {} on {target}", short_id(&source.id))
+                let id = Some(&source.listed_id).filter(|id| !id.is_empty());
+                format!("restoring {} on {target}", short_id(id.unwrap_or(&source.id)))
             }
             (HandoverPhase::Stopping, _) => "stopping the tasks".into(),
             (HandoverPhase::Finishing, None) => "sending the last changes".into(),

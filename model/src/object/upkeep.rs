@@ -198,10 +198,23 @@ pub enum HandoverPhase {
 pub struct RestoreSource {
     /// Name of the volume whose contents these were.
     pub volume: String,
-    /// The ID in `volume history`; restic's full ID if that one may mean several backups.
+    /// The ID by which the node opens the contents. For a backup it is restic's, because several can have one ID in the history.
     pub id: String,
+    /// The ID of a backup in `volume history`. Empty for other contents, and below [`crate::Level::LISTED_RESTORES`].
+    pub listed_id: String,
     /// The place of the backup; absent: the contents are on the disk of the target.
     pub backup: Option<BackupSpec>,
+}
+
+impl RestoreSource {
+    /// The ID for messages and results.
+    pub fn shown_id(&self) -> &str {
+        if self.listed_id.is_empty() {
+            &self.id
+        } else {
+            &self.listed_id
+        }
+    }
 }
 
 /// The kinds of work on a volume.

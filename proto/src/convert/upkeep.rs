@@ -28,7 +28,7 @@ messages! {
     b: BackupSpec, w::BackupSpec { to, secret, schedule, verify, timezone, keep };
     k: KeepRules, w::KeepRules { last, hourly, daily, weekly, monthly, yearly };
     o: m::Moment, w::Moment { epoch; at: at_ms };
-    r: m::RestoreSource, w::RestoreSource { volume, id, backup };
+    r: m::RestoreSource, w::RestoreSource { volume, id, listed_id, backup };
     p: WorkProgress, w::WorkProgress { activity, done, total };
     f: DiskFacts, d::DiskFacts { path, volume, used, free, inode_percent, fault };
     f: HiddenFolder, d::HiddenFolder { volume, path };

@@ -175,7 +175,34 @@ fn a_volume_is_restored(bed: &Bed, ada: &Person, root: &Person) -> Outcome {
         &root.curl("/volumes/data", "-G -d @work"),
         true,
         "Restored data from first",
-    )
+    )?;
+    a_backup_is_restored(bed, root)
+}
+
+/// The link has restic's ID, but the form and the result name the backup as the history does.
+fn a_backup_is_restored(bed: &Bed, root: &Person) -> Outcome {
+    let folder = bed.hosts.dir().display();
+    std::fs::write(format!("{folder}/restic.env"), "RESTIC_PASSWORD=test")?;
+    bed.ok(1, &format!("secret create restic {folder}/restic.env"))?;
+    bed.ok(
+        1,
+        &format!("volume update data backup.to={folder} backup.secret=restic"),
+    )?;
+    bed.ok(1, "volume backup data")?;
+    let history = root.curl("/volumes/data/history", "");
+    root.laptop
+        .ok(&format!("{history} | grep -oE 'id=[0-9a-f]{{64}}' >id"), "")?;
+    let form = root.curl("/volumes/data/restore", "-G -d @id");
+    let name = "grep -oP 'Contents: <strong>\\K[^ ]{9,40}(?= \\(restic)'";
+    root.laptop.ok(&format!("{form} | {name} >listed"), "")?;
+    let restore = root.post("/volumes/data/restore", "$(cat id)&confirm=data");
+    root.laptop
+        .ok(&format!("{restore} | grep -o 'work=[0-9]*&of=data' >work"), "")?;
+    let result = root.curl("/volumes/data", "-G -d @work");
+    let says_listed = format!("{result} | grep -F \"Restored data from $(cat listed) \"");
+    root.laptop.soon(&says_listed, true, "Restored")?;
+    bed.ok(1, "volume update data backup=")?;
+    bed.ok(1, "secret rm restic").map(drop)
 }
 
 fn settings_change_and_objects_go(bed: &Bed, ada: &Person, root: &Person) -> Outcome {

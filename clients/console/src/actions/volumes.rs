@@ -48,8 +48,9 @@ pub(super) async fn form(
                 .filter(|id| !id.is_empty())
                 .unwrap_or(LATEST);
             order.arguments = format!(" {}", quoted(id));
+            let contents = name_contents(daemon, &shown.name, id).await;
             html! {
-                p { "Contents: " strong { @if id == LATEST { "the newest backup" } @else { (parts::cut(id)) } } }
+                p { "Contents: " strong { (parts::cut(&contents)) } }
                 input type="hidden" name="id" value=(id);
                 @if !details.group.is_empty() {
                     p { "This also restores " strong { (parts::cut(&details.group.join(", "))) } ", because services use these volumes together." }
@@ -67,6 +68,23 @@ pub(super) async fn form(
         ("Together with", volume::links("volumes", &details.group)),
     ];
     Ok(html! { (parts::facts(&facts)) (more) })
+}
+
+/// The contents with this ID, as the history lists them. The restore itself reports an ID that is missing there.
+async fn name_contents(daemon: &Daemon, volume: &str, id: &str) -> String {
+    if id == LATEST {
+        return "the newest backup".to_owned();
+    }
+    let request = wire::VolumeHistoryRequest {
+        name: volume.to_owned(),
+        ..Default::default()
+    };
+    let history = daemon.volumes().volume_history(request).await;
+    let mut lines = history.into_iter().flat_map(|reply| reply.into_inner().saved);
+    match lines.find(|line| line.restic_id == id) {
+        Some(line) => format!("{} (restic {id:.8})", line.id),
+        None => id.to_owned(),
+    }
 }
 
 /// Begins the work, and returns the warnings of the daemon.

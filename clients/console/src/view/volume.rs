@@ -197,10 +197,9 @@ pub(crate) fn history(
         td { @if saved.kind() == SavedKind::Backup { (format!("restic {:.8}", saved.restic_id)) } @else { (saved.node) } }
         td.wrap { (cut(&saved.note)) }
         td.num { @if may_restore {
-            // Only the ID of restic tells two backups of one name apart. The other one may be unread.
-            @let may_have_twin = !history.problems.is_empty() || history.saved.iter().filter(|other| other.id == saved.id).count() > 1;
-            @let is_shared = !saved.restic_id.is_empty() && may_have_twin;
-            a href={ (path("volumes", &volume.name)) "/restore?id=" (parts::encoded(if is_shared { &saved.restic_id } else { &saved.id })) } { "Restore…" }
+            // Only the ID of restic tells two backups of one name apart.
+            @let id = if saved.kind() == SavedKind::Backup { &saved.restic_id } else { &saved.id };
+            a href={ (path("volumes", &volume.name)) "/restore?id=" (parts::encoded(id)) } { "Restore…" }
         } }
     } } };
     html! {

@@ -188,7 +188,12 @@ fn of_volume(volume: &Volume) -> Settings {
         .and_then(|handover| handover.restore.as_ref())
         .map(|source| {
             let place = source.backup.as_ref().map(|backup| format!(" in {}", backup.to));
-            format!("{} of {}{}", source.id, source.volume, place.unwrap_or_default())
+            format!(
+                "{} of {}{}",
+                source.shown_id(),
+                source.volume,
+                place.unwrap_or_default()
+            )
         });
     let mut all = named([
         ("owner", joined(volume.owner.as_slice())),

@@ -47,8 +47,6 @@ pub struct VolumeHistory {
     pub problems: Vec<String>,
     /// Whether the repository may have backups that could not be read.
     pub has_unread_backups: bool,
-    /// The IDs of the backups that the user may not read.
-    pub hidden_ids: Vec<String>,
     /// Whether any backup has generated secrets.
     pub has_secrets: bool,
     /// The generated secrets of the backup that a restore has chosen, each with the label of its stack.

@@ -343,16 +343,11 @@ impl<'a> ContentsChoice<'a> {
             let Some(own) = self.twin(name, line) else {
                 return Err(self.lacks_twin(name, names, line));
             };
-            // A repeated backup keeps its ID, and two lives or clusters with one schedule give their backups the same IDs.
-            // An unread backup may be such a rival, and the node may be able to read it.
-            let is_rival = |other: &SavedVolume| other.id == own.id && other.restic_id != own.restic_id;
-            let is_shared = backup.is_some()
-                && (self.lines(name).any(is_rival)
-                    || self.histories[name].hidden_ids.contains(&own.id)
-                    || self.has_unread_backups(name));
+            let is_listed = backup.is_some() && self.state.level() >= Level::LISTED_RESTORES;
             sources.push(RestoreSource {
                 volume: name.clone(),
-                id: if is_shared { &own.restic_id } else { &own.id }.clone(),
+                id: if backup.is_some() { &own.restic_id } else { &own.id }.clone(),
+                listed_id: if is_listed { own.id.clone() } else { String::new() },
                 backup,
             });
         }

@@ -46,18 +46,18 @@ impl BegunWork {
             (
                 h.number,
                 h.kind,
-                h.restore.as_ref().map(|r| &r.id),
+                h.restore.as_ref().map(|source| source.shown_id()),
                 Some(h.target),
             )
         });
         let orders = upkeep
             .orders
             .iter()
-            .map(|o| (o.number, o.kind, Some(&o.id), o.node));
+            .map(|o| (o.number, o.kind, Some(o.id.as_str()), o.node));
         let outcomes = upkeep
             .outcomes
             .iter()
-            .map(|o| (o.number, o.kind, Some(&o.id), o.node));
+            .map(|o| (o.number, o.kind, Some(o.id.as_str()), o.node));
         let all = handover
             .chain(orders)
             .chain(outcomes)
@@ -65,7 +65,7 @@ impl BegunWork {
         let (number, _, id, node) = all.max_by_key(|(number, ..)| *number)?;
         Some(Self {
             number,
-            id: id.cloned().unwrap_or_default(),
+            id: id.unwrap_or_default().to_owned(),
             node: node.or(volume.home),
             volumes,
         })

@@ -253,7 +253,7 @@ impl Group<'_> {
             id: handover
                 .restore
                 .as_ref()
-                .map(|source| source.id.clone())
+                .map(|source| source.shown_id().to_owned())
                 .unwrap_or_default(),
             bytes: Bytes(received.fold(0, |sum, report| sum.saturating_add(report.received.0))),
             time: handover

@@ -35,7 +35,6 @@ pub(super) struct CollectedHistory {
     pub(super) lines: Vec<(Option<NodeId>, types::SavedContents)>,
     pub(super) problems: Vec<String>,
     has_unread_backups: bool,
-    hidden_ids: Vec<String>,
     has_secrets: bool,
     secrets: Vec<SecretSpec>,
 }
@@ -43,12 +42,11 @@ pub(super) struct CollectedHistory {
 impl CollectedHistory {
     /// Keeps only the backups of the volume that was created at `start`. With an older node, their times must tell.
     fn hide_other_backups(&mut self, start: Timestamp) {
+        let count = self.lines.len();
         self.lines.retain(|(node, line)| {
-            let is_own = node.is_some() || line.lineage.map_or(line.at_ms >= start.0, |at| at == start.0);
-            self.hidden_ids.extend((!is_own).then(|| line.id.clone()));
-            is_own
+            node.is_some() || line.lineage.map_or(line.at_ms >= start.0, |at| at == start.0)
         });
-        if !self.hidden_ids.is_empty() && self.lines.iter().all(|(node, _)| node.is_some()) {
+        if self.lines.len() < count && self.lines.iter().all(|(node, _)| node.is_some()) {
             self.problems.push(HIDDEN.to_owned());
         }
     }
@@ -60,7 +58,6 @@ impl From<CollectedHistory> for VolumeHistory {
             lines,
             problems,
             has_unread_backups,
-            hidden_ids,
             has_secrets,
             secrets,
         }: CollectedHistory,
@@ -76,7 +73,6 @@ impl From<CollectedHistory> for VolumeHistory {
             saved: lines.into_iter().map(read).collect(),
             problems,
             has_unread_backups,
-            hidden_ids,
             has_secrets,
             secrets,
         }
@@ -259,6 +255,6 @@ mod tests {
         }
         history.hide_other_backups(Timestamp(5));
         let shown = Vec::from_iter(history.lines.iter().map(|(_, line)| line.id.as_str()));
-        assert_eq!((shown, history.hidden_ids.len()), (vec!["own", "later"], 4));
+        assert_eq!(shown, ["own", "later"]);
     }
 }

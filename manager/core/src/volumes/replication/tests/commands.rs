@@ -43,7 +43,6 @@ fn histories(text: &str) -> VolumeHistories {
             .unwrap_or(0);
         match id {
             "!" => history.has_unread_backups = true,
-            "hidden" => history.hidden_ids.push("b1".into()),
             "?" => history.problems.push("n1 cannot list the backups".into()),
             _ => history.saved.push(SavedVolume {
                 id: id.split('+').next().unwrap().into(),
@@ -735,7 +734,7 @@ fn an_older_backup_that_the_user_names_causes_no_warning() {
 #[test]
 fn a_restore_cannot_reach_another_backup_with_the_same_id() {
     for (line, restic_id) in [
-        ("restore data b1 only= | data:b1 data:hidden", "abcd0ef"),
+        ("restore data b1 only= | data:b1", "abcd0ef"),
         ("restore data b1 only= | data:b1 data:!", "abcd0ef"),
         ("restore data abcd0ef only= | data:b1 data:b1+5", "abcd0ef"),
         ("restore data b1 only= | data:b1 data:b1+5", "abcd1ef"),
@@ -743,10 +742,15 @@ fn a_restore_cannot_reach_another_backup_with_the_same_id() {
         ("restore data b1 | data:b1 wal:b1 data:b1+5", "abcd0ef"),
         ("restore data abcd1ef only= | data:b1 data:b1", "abcd1ef"),
     ] {
-        let mut hosts = with_backups();
-        carry_out(&mut hosts, line);
-        let source = hosts.upkeep().handover.clone().unwrap().restore.unwrap();
-        assert_eq!(source.id, restic_id, "{line}");
+        for (level, shown) in [(Level::new(7), restic_id), (Level::LISTED_RESTORES, "b1")] {
+            let mut hosts = with_backups();
+            hosts.write_at(level);
+            carry_out(&mut hosts, line);
+            let source = hosts.upkeep().handover.clone().unwrap().restore.unwrap();
+            assert_eq!(source.id, restic_id, "{line}");
+            carry_out(&mut hosts, "cancel data");
+            assert_eq!(hosts.upkeep().outcomes.last().unwrap().id, shown, "{line}");
+        }
     }
 }
 

@@ -492,6 +492,7 @@ fn sources(names: &[&str]) -> BTreeMap<String, RestoreSource> {
     let source = |name: &str| RestoreSource {
         volume: name.into(),
         id: "one".into(),
+        listed_id: String::new(),
         backup: Some(backup.clone()),
     };
     names
