@@ -17,7 +17,7 @@ use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
 use axum::routing::get;
 
-pub(crate) use reads::{followed, services, stack_of_task, task};
+pub(crate) use reads::{followed, optional, services, stack_of_task, task};
 pub(crate) use volume::find_volume;
 
 use crate::view::paging::PageQuery;

@@ -75,15 +75,19 @@ async fn name_contents(daemon: &Daemon, volume: &str, id: &str) -> String {
     if id == LATEST {
         return "the newest backup".to_owned();
     }
+    let short = client::volumes::short_id(id);
+    if short == id {
+        return id.to_owned();
+    }
     let request = wire::VolumeHistoryRequest {
         name: volume.to_owned(),
         ..Default::default()
     };
-    let history = daemon.volumes().volume_history(request).await;
+    let history = crate::pages::optional(daemon, daemon.volumes().volume_history(request)).await;
     let mut lines = history.into_iter().flat_map(|reply| reply.into_inner().saved);
     match lines.find(|line| line.restic_id == id) {
-        Some(line) => format!("{} (restic {id:.8})", line.id),
-        None => id.to_owned(),
+        Some(line) => format!("{} (restic {short})", line.id),
+        None => format!("restic {short}"),
     }
 }
 

@@ -21,7 +21,7 @@ const OPTIONAL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Returns the answer of a call; absent if it fails, is refused or takes too long. If an earlier call has found no quorum, this one is
 /// not made, because it would hold up the page.
-pub(super) async fn optional<T, E>(daemon: &Daemon, call: impl Future<Output = Result<T, E>>) -> Option<T> {
+pub(crate) async fn optional<T, E>(daemon: &Daemon, call: impl Future<Output = Result<T, E>>) -> Option<T> {
     if daemon.has_read_old() {
         return None;
     }
