@@ -19,7 +19,7 @@ pub(crate) async fn restart_is_due(manager: &Manager, data: &Path) -> u8 {
     let code = manager.stopped().await;
     // A trial can hang in a silent file server, so this comes first.
     tracing::error!(
-        "the manager has stopped. The daemon exits when the disk of {} takes writes",
+        "the manager has stopped. The daemon exits after a trial write in {}",
         data.display()
     );
     let trial = || {
@@ -27,7 +27,10 @@ pub(crate) async fn restart_is_due(manager: &Manager, data: &Path) -> u8 {
         tokio::task::spawn_blocking(move || try_to_write(&data))
     };
     if let Ok(Err(why)) = trial().await {
-        tracing::error!("the disk of {} takes no writes: {why}", data.display());
+        tracing::error!(
+            "the disk of {} takes no writes: {why}. The daemon exits when it takes them again",
+            data.display()
+        );
         while matches!(trial().await, Ok(Err(_))) {
             tokio::time::sleep(RETRY).await;
         }
