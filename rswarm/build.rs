@@ -29,6 +29,8 @@ fn commit_of_checkout() -> Option<String> {
 }
 
 fn main() {
+    // `packaging/build` gives this file to the linker.
+    println!("cargo::rerun-if-changed={ROOT}/packaging/hot-code.ld");
     println!("cargo::rerun-if-env-changed=RSWARM_COMMIT");
     let commit = std::env::var("RSWARM_COMMIT").ok().or_else(commit_of_checkout);
     println!(
