@@ -256,5 +256,11 @@ mod tests {
         history.hide_other_backups(Timestamp(5));
         let shown = Vec::from_iter(history.lines.iter().map(|(_, line)| line.id.as_str()));
         assert_eq!(shown, ["own", "later"]);
+        assert!(history.problems.is_empty());
+        // The second call has nothing left to hide.
+        for _ in 0..2 {
+            history.hide_other_backups(Timestamp(u64::MAX));
+            assert_eq!(history.problems, [HIDDEN]);
+        }
     }
 }
