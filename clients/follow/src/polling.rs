@@ -70,7 +70,7 @@ async fn poll_while_leading(follower: Follower, services: Services, checkouts: P
         match Git::new(checkouts.clone()) {
             Ok(git) => break git,
             Err(error) => tracing::warn!(
-                "this node cannot poll: empty the folder {}: {error}",
+                "this node cannot poll: it cannot create or list the folder {}: {error}",
                 checkouts.display()
             ),
         }
