@@ -164,6 +164,13 @@ impl ProjectPaths {
                 !is_of_project || is_placed
             };
             if is_on_each_node {
+                if is_of_project && stack.environment.node == ProjectNode::Remote {
+                    let message = format!(
+                        "{} is not copied from this machine, because the service has its own placement: each of its nodes must have {source}. `configs` sends a file to any node",
+                        entry.mount.source
+                    );
+                    stack.report.warn(entry.mount.at, &entry.path(), message);
+                }
                 self.check_on_each_node(&mount, entry, is_placed, stack);
                 container.mounts.push(mount);
                 continue;

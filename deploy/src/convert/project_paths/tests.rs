@@ -433,6 +433,19 @@ fn the_docker_socket_is_named_once_and_each_missing_path_of_the_nodes() {
 }
 
 #[test]
+fn a_placement_warns_of_the_files_that_stay_on_a_laptop() {
+    let placed = "deploy: {placement: {constraints: [node.hostname==h2]}}";
+    let text = file(
+        &format!("volumes: ['./site.conf:/s:ro', '/srv:/d'], {placed}"),
+        "",
+        "",
+    );
+    let (_, warnings) = convert(&text, Reading::Compose, "/p", ProjectNode::Remote).unwrap();
+    let first_words: Vec<_> = warnings.iter().filter_map(|w| w.split(' ').next()).collect();
+    assert_eq!(first_words, ["./site.conf"]);
+}
+
+#[test]
 fn volumes_from_has_a_bound() {
     for (others, is_accepted) in [(64, true), (65, false)] {
         let link = |i| format!("  s{i}: {{image: x, volumes_from: [s{}]}}\n", i + 1);
