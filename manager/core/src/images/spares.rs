@@ -96,6 +96,7 @@ mod tests {
                 names,
                 architecture: String::new(),
                 manifest: None,
+                builders: Vec::new(),
             };
             all.report(NodeId(node), vec![image]).unwrap();
             Vec::from_iter(all.spares(&sim.state, sim.now))
