@@ -100,8 +100,6 @@ fn digest_of_inputs(
     let options = BuildOptions {
         secrets: BTreeMap::new(),
         logins: BTreeMap::new(),
-        // It changes no image, and the digests that releases have stored lack it.
-        stack: String::new(),
         ..options.clone()
     };
     let mut sum = digest::Context::new(&digest::SHA256);

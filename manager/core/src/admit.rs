@@ -14,7 +14,6 @@ mod docker_deploy;
 pub mod duplicate;
 mod first_home;
 mod floating;
-mod foreign_builds;
 mod generated_secrets;
 mod health_notice;
 mod hook_jobs;
@@ -72,7 +71,6 @@ pub use cluster::{ClusterChanges, ClusterRequest, EXPIRY_DEFAULT, init_cluster, 
 pub use copied_files::{is_renewed_by_node, keep_named_copies, outdated_copies, switch_with_copies};
 pub use docker_deploy::{join_docker_deploy, version_of_same_spec};
 pub use floating::end_floating_trial;
-pub use foreign_builds::ForeignBuilds;
 pub use hook_jobs::{expired_jobs, has_failed_hook, is_installed};
 pub use job::run_job;
 pub use join::{

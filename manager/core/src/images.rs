@@ -33,8 +33,6 @@ pub struct HeldImage {
     pub architecture: String,
     /// A digest by which a registry names only this image.
     pub manifest: Option<ImageId>,
-    /// The stacks for which that node has built it. An empty name stands for a build outside any stack.
-    pub builders: Vec<String>,
 }
 
 /// The reason why the leader refuses a node's report about its images.
@@ -75,7 +73,6 @@ struct Holdings {
     names: BTreeMap<String, ImageId>,
     /// The architecture of the nodes that run an image, by its ID and by the digest of its manifest.
     architectures: BTreeMap<ImageId, &'static str>,
-    builders: BTreeSet<(ImageId, String)>,
     bytes: usize,
 }
 
@@ -85,9 +82,9 @@ impl Inventory {
     /// # Errors
     /// [`InventoryError`] if the new report is too large. Then the earlier one stays.
     pub fn report(&mut self, node: NodeId, images: Vec<HeldImage>) -> Result<(), InventoryError> {
-        let names = || images.iter().flat_map(|i| i.names.iter().chain(&i.builders));
-        let has_long_name = names().any(|name| name.len() > IMAGE_MAX);
-        if images.len() > IMAGES_HELD_MAX || names().count() > IMAGE_NAMES_MAX || has_long_name {
+        let names = images.iter().map(|i| i.names.len()).sum::<usize>();
+        let long = |i: &HeldImage| i.names.iter().any(|n| n.len() > IMAGE_MAX);
+        if images.len() > IMAGES_HELD_MAX || names > IMAGE_NAMES_MAX || images.iter().any(long) {
             return Err(InventoryError::Node);
         }
         let mut holdings = Holdings::default();
@@ -102,10 +99,6 @@ impl Inventory {
             for name in image.names {
                 holdings.bytes += name.len();
                 holdings.names.insert(name, image.id);
-            }
-            for stack in image.builders {
-                holdings.bytes += stack.len();
-                holdings.builders.insert((image.id, stack));
             }
         }
         let others = self.bytes - self.nodes.get(&node).map_or(0, |h| h.bytes);
@@ -210,16 +203,6 @@ impl Inventory {
         found
     }
 
-    /// The [`HeldImage::builders`] of an image on all its nodes.
-    pub(crate) fn builders(&self, found: &ImageHolders) -> BTreeSet<&str> {
-        let holders = found.nodes.iter().filter_map(|node| self.nodes.get(node));
-        let rows = holders.flat_map(|h| {
-            let from_here = h.builders.range((found.id, String::new())..);
-            from_here.take_while(|(id, _)| *id == found.id)
-        });
-        rows.map(|(_, stack)| stack.as_str()).collect()
-    }
-
     /// Names and digests of an image in registries, as `NAME@sha256:…`.
     pub fn digests(&self, found: &ImageHolders) -> BTreeSet<String> {
         let holders = found.nodes.iter().filter_map(|node| self.nodes.get(node));
@@ -295,7 +278,6 @@ mod tests {
             names: names.iter().map(|n| (*n).to_owned()).collect(),
             architecture: String::new(),
             manifest: None,
-            builders: Vec::new(),
         }
     }
 

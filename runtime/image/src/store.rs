@@ -2,7 +2,6 @@
 
 mod blob;
 pub(crate) mod build_contexts;
-mod builders;
 mod change_notifier;
 mod describe;
 pub(crate) mod index;
@@ -525,14 +524,11 @@ impl ImageStore {
         Ok(document)
     }
 
-    /// Deletes the config and the notes of an image, after which the store does not have the image any more.
+    /// Deletes the config of an image, after which the store does not have the image any more.
     fn remove_document(&self, id: &str) -> Result<(), StoreError> {
         let path = self.config_path(id);
         files::unless_missing(fs::remove_file(&path)).map_err(at(&path))?;
         self.inner.configs.lock().remove(id);
-        for kind in [NoteKind::Image, NoteKind::Builders] {
-            self.index().remove(kind, id.as_bytes());
-        }
         Ok(())
     }
 
@@ -663,6 +659,7 @@ impl ImageStore {
             let steps = self.layers_of_steps();
             layers.retain(|layer| !steps.contains(layer));
             self.remove_document(&id)?;
+            self.index().remove(NoteKind::Image, id.as_bytes());
             gone = self.remove_layers(layers);
             self.sweep_manifests(known.keys());
             removed.push(Removed::Deleted(id));

@@ -328,35 +328,5 @@ pub(crate) fn only_its_branch_or_its_time_ends_a_stack(bed: &Bed) -> Outcome {
     // On a busy machine, the stack may end before this command does.
     bed.types(1, &format!("{up} -d --expires 1s --parent pre -p pre-7"))?;
     nothing_is_left(bed)?;
-    equal("production", production(bed)?, before)?;
-    production_refuses_a_previews_build(bed, &git)
-}
-
-/// Without `--expires`, nothing tells a preview's first build from that of a pipeline with two project names.
-fn production_refuses_a_previews_build(bed: &Bed, git: &HttpRepository) -> Outcome {
-    let compose = format!("compose -f {}/compose.yaml", git.folder.display());
-    let build = |project: &str| {
-        git.push(&[("page", project)])?;
-        bed.ok(1, &format!("{compose} -p {project} build"))
-    };
-    let serves = |page: &str| {
-        equal(
-            "the page",
-            bed.ok(1, "exec live_web.1 cat /www/page")?.trim(),
-            page,
-        )
-    };
-    let up = format!("{compose} -p live up");
-    build("live")?;
-    bed.ok(1, &up)?;
-    build("pre-9")?;
-    bed.refused(1, &up, "the project pre-9 has built")?;
-    let migration = format!("{compose} -p live run --rm web true");
-    bed.refused(1, &migration, "the project pre-9 has built")?;
-    serves("live")?;
-    bed.ok(1, &format!("{up} --no-build"))?;
-    serves("pre-9")?;
-    build("ci-2")?;
-    bed.ok(1, &up)?;
-    serves("ci-2")
+    equal("production", production(bed)?, before)
 }

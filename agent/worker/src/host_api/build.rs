@@ -9,7 +9,7 @@ use image::{
     BuildCommand, BuildEvent, BuildHost, BuildMount, BuildNetwork, BuildRequest, BuildSecret, BuildSource,
     OnProgress, Platform, PullRequest, Reference, RegistryLogin, StepEvent,
 };
-use model::spec::{HOST_GATEWAY, NAME_MAX};
+use model::spec::HOST_GATEWAY;
 use proto::host as w;
 use runtime::{
     ContainerConfig, FileMount, LogConfig, LogQuery, MountConfig, MountSource, NetworkNamespace, Runtime,
@@ -66,8 +66,6 @@ pub(crate) fn build(
         .into_iter()
         .map(|(id, content)| (id, BuildSecret(content)));
     let tags = options.tags.clone();
-    // No stack has a longer name, and the report to the leader has bounds.
-    let stack = Some(options.stack).filter(|name| name.len() <= NAME_MAX);
     let logins = options.logins.into_iter();
     let logins = logins
         .filter_map(|(registry, auth)| Some((registry, credentials(Some(auth))?)))
@@ -115,9 +113,6 @@ pub(crate) fn build(
         let _place = place;
         let last = match client.images.store.build(context, &request, &client) {
             Ok(id) => {
-                if let Some(stack) = &stack {
-                    client.images.store.note_builder(&id, stack);
-                }
                 tags.iter().for_each(|tag| log.image("tag", &id, tag));
                 // The image stays, also if its client has left.
                 let _ = client.until_cancelled(client.images.wait_until_reported());

@@ -108,7 +108,7 @@ fn bounded(mut held: Vec<InventoryImage>) -> Vec<w::HeldImage> {
     held.sort_by_key(|h| (std::cmp::Reverse(h.created_ms), h.id.clone()));
     let (mut names, all) = (0, held.len());
     let fits = |h: &InventoryImage| {
-        names += h.references.len() + h.builders.len();
+        names += h.references.len();
         names <= IMAGE_NAMES_MAX
     };
     let images: Vec<w::HeldImage> = held
@@ -121,7 +121,6 @@ fn bounded(mut held: Vec<InventoryImage>) -> Vec<w::HeldImage> {
             created_ms: h.created_ms,
             architecture: h.architecture,
             manifest: h.manifest.unwrap_or_default(),
-            builders: h.builders,
         })
         .collect();
     if images.len() < all {
@@ -145,7 +144,6 @@ mod tests {
             created_ms: n as u64,
             architecture: String::new(),
             manifest: None,
-            builders: Vec::new(),
         };
         assert_eq!(bounded((0..3).map(|n| held(n, 2)).collect()).len(), 3);
         let many = bounded((0..=IMAGES_HELD_MAX).map(|n| held(n, 1)).collect());

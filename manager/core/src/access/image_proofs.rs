@@ -246,7 +246,6 @@ mod tests {
             names: names.split(' ').map(full).collect(),
             architecture: String::new(),
             manifest: None,
-            builders: Vec::new(),
         });
         held.report(NodeId(1), images.into()).unwrap();
         sim.allow("shop", vec![S::Image.with("open.test/*")]);

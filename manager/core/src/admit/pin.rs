@@ -65,7 +65,7 @@ pub fn changes_containers(state: &State, txn: &Txn) -> bool {
 }
 
 /// The digest in a reference, or the ID that it is.
-pub(super) fn digest_of(reference: &str) -> Option<ImageId> {
+fn digest_of(reference: &str) -> Option<ImageId> {
     ImageRef::parse(reference)
         .digest
         .unwrap_or(reference)
@@ -298,7 +298,6 @@ mod tests {
                 names: ["web:1".to_owned(), format!("web@{pulled_as}")].into(),
                 architecture: String::new(),
                 manifest: None,
-                builders: Vec::new(),
             };
             inventory.report(NodeId(1), vec![held]).unwrap();
             let state = state(Some(&format!("web:1@{digest}")));

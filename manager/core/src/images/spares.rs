@@ -96,7 +96,6 @@ mod tests {
                 names,
                 architecture: String::new(),
                 manifest: None,
-                builders: Vec::new(),
             };
             all.report(NodeId(node), vec![image]).unwrap();
             Vec::from_iter(all.spares(&sim.state, sim.now))

@@ -6,13 +6,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use manager_core::access::{ImageQuestion, base_questions, image_questions};
-use manager_core::admit::{ForeignBuilds, Pinning, ResolveImage};
+use manager_core::admit::{Pinning, ResolveImage};
 use manager_core::images::downloads::{BlobSource, Downloads};
 use manager_core::images::{HeldImage, Inventory, InventoryError, needed, sources};
 use manager_core::nodes::node_health::return_time;
 use manager_core::{Refusal, State, Txn};
 use model::object::NodeState;
-use model::spec::{IMAGE_MAX, ImageId, ServiceSpec, StackSpec};
+use model::spec::{IMAGE_MAX, ImageId, ServiceSpec};
 use model::{NodeId, Timestamp};
 use parking_lot::Mutex;
 use proto::dispatch as wire;
@@ -86,7 +86,6 @@ impl ClusterImages {
                     image.architecture
                 },
                 manifest: image.manifest.parse().ok(),
-                builders: image.builders,
             })
         };
         let images = images.into_iter().map(held).collect::<Result<Vec<_>, Status>>()?;
@@ -154,14 +153,6 @@ impl ClusterImages {
     ) -> Pinning {
         let (state, active) = (self.log.read(), self.sessions.active_nodes());
         Pinning::new(&state, &self.inventory.lock(), services, when, |node| {
-            active.contains(&node)
-        })
-    }
-
-    /// Returns the builds of other stacks that would replace the images of `stack`. Only nodes with an active session count.
-    pub(crate) fn foreign_builds(&self, stack: &StackSpec) -> ForeignBuilds {
-        let (state, active) = (self.log.read(), self.sessions.active_nodes());
-        ForeignBuilds::find(&state, &self.inventory.lock(), stack, |node| {
             active.contains(&node)
         })
     }

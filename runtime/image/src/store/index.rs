@@ -1,9 +1,9 @@
-//! Stores notes about images and layers that may be lost: sizes of layers, the last use and the builders of images, and
-//! results of build steps.
+//! Stores notes about images and layers that may be lost: sizes of layers, the last use of images, and results of build
+//! steps.
 //!
 //! If the notes are lost, the store reads sizes and digests from the files again, an image counts as last used when it
-//! arrived, any stack may take it, and build steps run again. All notes are in memory, and [`database`] also writes them
-//! to disk for the next start.
+//! arrived, and build steps run again. All notes are in memory, and [`database`] also writes them to disk for the next
+//! start.
 
 mod database;
 
@@ -33,8 +33,6 @@ pub(crate) enum NoteKind {
     Step = 3,
     /// A note about a packed layer, by the digest that registries use: [`BlobNote`].
     Blob = 4,
-    /// A note about a built image, by the image ID: [`BuildersNote`].
-    Builders = 5,
 }
 
 /// A note with the size of an unpacked layer.
@@ -51,14 +49,6 @@ pub(crate) struct ImageNote {
     /// Time of the last use, in milliseconds since 1970.
     #[prost(uint64, tag = "1")]
     pub(crate) used_ms: u64,
-}
-
-/// A note with the stacks for which an image was built.
-#[derive(Clone, PartialEq, Message)]
-pub(crate) struct BuildersNote {
-    /// Their names, the earliest first.
-    #[prost(string, repeated, tag = "1")]
-    pub(crate) stacks: Vec<String>,
 }
 
 /// An entry of the build cache: the result of a build step. A later build with the same step uses it again.

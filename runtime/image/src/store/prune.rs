@@ -234,6 +234,7 @@ impl ImageStore {
                 .removed
                 .extend(names.map(|(name, _)| Removed::Untagged(name.clone())));
             self.remove_document(id)?;
+            self.index().remove(NoteKind::Image, id.as_bytes());
             pruned.removed.push(Removed::Deleted(id.clone()));
         }
         let (gone, left): (Vec<_>, Vec<_>) = images.iter().partition(|i| plan.contains(&i.id));

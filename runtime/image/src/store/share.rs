@@ -52,8 +52,6 @@ pub struct InventoryImage {
     pub architecture: String,
     /// A digest among the names that means only this image, and no index.
     pub manifest: Option<String>,
-    /// The stacks for which the image was built on this host. An empty name stands for a build outside any stack.
-    pub builders: Vec<String>,
 }
 
 /// Whether the disk is full or read-only. Its images must still reach the nodes that take over its tasks.
@@ -89,7 +87,6 @@ impl ImageStore {
                 created_ms: self.created(&id),
                 architecture,
                 manifest: manifest.map(str::to_owned),
-                builders: self.builders(&id),
                 references,
                 id,
             })

@@ -213,7 +213,7 @@ pub(crate) struct ChangeArgs {
     /// Build the image of each service that has `build`, also if it has `image` and that image exists
     #[arg(long)]
     pub(crate) build: bool,
-    /// Build no image, and use those that exist, also if another project has built them
+    /// Build no image, and use those that exist
     #[arg(long, conflicts_with = "build")]
     pub(crate) no_build: bool,
     /// Ask the registries for the images: always, missing (only for those that the cluster lacks) or never [default: the pull_policy of

@@ -97,7 +97,6 @@ pub async fn build_with_birth<F: Frontend>(
     let (services, mut names) = (&project.stack.services, Vec::new());
     for mut job in builds::plan(services, wanted).map_err(StackError::Problems)? {
         job.options.cache_scope = birth;
-        job.options.stack.clone_from(&project.stack.namespace);
         names.extend_from_slice(&job.options.tags);
         frontend
             .build(

@@ -71,7 +71,6 @@ impl<F: Frontend> Deploy<'_, F> {
         let mut jobs = self.resolve(images, stored).await?;
         for job in &mut jobs {
             job.options.cache_scope = self.options.birth;
-            job.options.stack.clone_from(&self.stack.namespace);
         }
         let built: BTreeSet<usize> = jobs.iter().flat_map(|job| job.services.clone()).collect();
         if self.options.is_dry_run {
@@ -352,7 +351,6 @@ impl<F: Frontend> Deploy<'_, F> {
             change_reading: self.options.change_reading,
             check_index: self.options.check_index,
             birth: self.options.birth,
-            keeps_own_images: self.options.images.build != Some(false),
             built: built
                 .iter()
                 .map(|n| self.stack.services[*n].name.clone())

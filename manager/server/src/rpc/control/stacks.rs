@@ -133,8 +133,6 @@ impl ControlRpc {
         let stack = (request.stack).ok_or_else(|| Status::invalid_argument("the request has no stack"))?;
         let stack = StackSpec::try_from(stack)?;
         let pinning = self.pinning(&stack.services, Some(when))?;
-        let images = &self.manager.require_cluster()?.dispatcher.images;
-        let foreign = request.keeps_own_images.then(|| images.foreign_builds(&stack));
         let mut keeping: Pinning = pinning.clone();
         if when == ResolveImage::Always {
             keeping.when = Some(ResolveImage::Changed);
@@ -169,10 +167,6 @@ impl ControlRpc {
                     .iter()
                     .any(|name| request.built.contains(name));
                 warnings.extend(pinning.apply(state, spec).filter(|_| !is_built));
-                if let Some(foreign) = &foreign {
-                    let sees = |stack: &str| Sight::new(state, &rights).sees_stack(Some(stack));
-                    foreign.check(spec, &request.built, sees)?;
-                }
             }
             warnings.extend(transients::deploy_warnings(state, &wanted));
             warnings.extend(access::confine_stack(state, &rights, &mut wanted)?);
