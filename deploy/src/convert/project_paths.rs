@@ -166,7 +166,7 @@ impl ProjectPaths {
             if is_on_each_node {
                 if is_of_project && stack.environment.node == ProjectNode::Remote {
                     let message = format!(
-                        "{} is not copied from this machine, because the service has its own placement: each of its nodes must have {source}. `configs` sends a file to any node",
+                        "{} is not copied, because the service has its own placement: each of its nodes must have {source}. `configs` sends a file to any node",
                         entry.mount.source
                     );
                     stack.report.warn(entry.mount.at, &entry.path(), message);
