@@ -377,6 +377,11 @@ const ALL: &[(&str, Start, Scenario)] = &[
         project::keeps_its_private_image,
     ),
     (
+        "a project runs the image that got its name last, on any node",
+        Start::Cluster(2, 0),
+        project::runs_the_image_that_was_named_last,
+    ),
+    (
         "the notes of the example project outlive changes",
         Start::Cluster(1, 2),
         project::notes_outlive_changes,

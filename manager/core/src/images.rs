@@ -33,6 +33,8 @@ pub struct HeldImage {
     pub architecture: String,
     /// A digest by which a registry names only this image.
     pub manifest: Option<ImageId>,
+    /// When a user last set each of the `names`. For the others, `created` counts.
+    pub named_at: BTreeMap<String, Timestamp>,
 }
 
 /// The reason why the leader refuses a node's report about its images.
@@ -69,8 +71,9 @@ pub struct Inventory {
 
 #[derive(Debug, Clone, Default)]
 struct Holdings {
-    images: BTreeMap<ImageId, Timestamp>,
-    names: BTreeMap<String, ImageId>,
+    images: BTreeSet<ImageId>,
+    /// The image of each name, and the time at which it got that name.
+    names: BTreeMap<String, (ImageId, Timestamp)>,
     /// The architecture of the nodes that run an image, by its ID and by the digest of its manifest.
     architectures: BTreeMap<ImageId, &'static str>,
     bytes: usize,
@@ -89,7 +92,7 @@ impl Inventory {
         }
         let mut holdings = Holdings::default();
         for image in images {
-            holdings.images.insert(image.id, image.created);
+            holdings.images.insert(image.id);
             if let Some(host) = architectures::host_architecture(&image.architecture) {
                 let digests = image.manifest.into_iter().chain([image.id]);
                 holdings
@@ -98,7 +101,8 @@ impl Inventory {
             }
             for name in image.names {
                 holdings.bytes += name.len();
-                holdings.names.insert(name, image.id);
+                let at = image.named_at.get(&name).copied().unwrap_or(image.created);
+                holdings.names.insert(name, (image.id, at));
             }
         }
         let others = self.bytes - self.nodes.get(&node).map_or(0, |h| h.bytes);
@@ -124,8 +128,8 @@ impl Inventory {
     /// Finds the image that an image reference means, and the nodes that have this image. Only nodes for which `heard`
     /// returns true count.
     ///
-    /// A digest or an id identifies one image. If nodes have different images with the same name, the newest image
-    /// wins, and of equally old ones the one with the largest id. So all managers answer alike: a name means the newest
+    /// A digest or an id identifies one image. If nodes have different images with the same name, the one that got it
+    /// last wins, and at equal times the one with the largest id. So all managers answer alike: a name means the last
     /// build on any node, and a node that missed an update does not bring the old image back. If no node knows the
     /// name, the reference may be the beginning of exactly one image id.
     pub fn resolve(&self, reference: &str, heard: impl Fn(NodeId) -> bool) -> Option<ImageHolders> {
@@ -140,8 +144,9 @@ impl Inventory {
         heard: &dyn Fn(NodeId) -> bool,
     ) -> Option<ImageHolders> {
         let image_named = |held: &Holdings, name: &str| {
-            let id = *held.names.get(name)?;
-            (architecture.is_none() || held.architectures.get(&id).copied() == architecture).then_some(id)
+            let (id, at) = *held.names.get(name)?;
+            (architecture.is_none() || held.architectures.get(&id).copied() == architecture)
+                .then_some((at, id))
         };
         let parts = ImageRef::parse(reference);
         let heard_of = || self.nodes.iter().filter(|(node, _)| heard(**node));
@@ -155,22 +160,18 @@ impl Inventory {
             heard_of().find_map(|(_, h)| keys.iter().find_map(|key| image_named(h, key)))
         });
         let id = match parts.digest.unwrap_or(reference).parse::<ImageId>() {
-            Ok(id) => manifest.unwrap_or(id),
+            Ok(id) => manifest.map_or(id, |(_, id)| id),
             Err(_) if parts.digest.is_some() => return None,
             Err(_) => {
                 let key = parts.key();
-                let named = heard_of().filter_map(|(_, h)| {
-                    let id = image_named(h, &key)?;
-                    Some((*h.images.get(&id)?, id))
-                });
-                match named.max() {
+                match heard_of().filter_map(|(_, h)| image_named(h, &key)).max() {
                     Some((_, id)) => id,
                     None => beginning(reference, heard_of().map(|(_, h)| h))?,
                 }
             }
         };
         let nodes: BTreeSet<NodeId> = heard_of()
-            .filter(|(_, h)| h.images.contains_key(&id))
+            .filter(|(_, h)| h.images.contains(&id))
             .map(|(node, _)| *node)
             .collect();
         (!nodes.is_empty()).then_some(ImageHolders { id, nodes })
@@ -187,15 +188,15 @@ impl Inventory {
         let mut found: BTreeMap<ImageId, BTreeSet<String>> = BTreeMap::new();
         for holdings in self.nodes.values() {
             let named = holdings.names.iter().filter(|(name, _)| is_meant(name));
-            let held = id.filter(|id| holdings.images.contains_key(id));
+            let held = id.filter(|id| holdings.images.contains(id));
             found.extend(
                 named
-                    .map(|(_, id)| *id)
+                    .map(|(_, (id, _))| *id)
                     .chain(held)
                     .map(|id| (id, BTreeSet::new())),
             );
         }
-        for (name, id) in self.nodes.values().flat_map(|holdings| &holdings.names) {
+        for (name, (id, _)) in self.nodes.values().flat_map(|holdings| &holdings.names) {
             if let Some(names) = found.get_mut(id) {
                 names.insert(name.clone());
             }
@@ -207,7 +208,8 @@ impl Inventory {
     pub fn digests(&self, found: &ImageHolders) -> BTreeSet<String> {
         let holders = found.nodes.iter().filter_map(|node| self.nodes.get(node));
         let names = holders.flat_map(|h| &h.names);
-        let digests = names.filter(|(name, id)| **id == found.id && name.find('@').is_some_and(|at| at > 0));
+        let digests =
+            names.filter(|(name, (id, _))| *id == found.id && name.find('@').is_some_and(|at| at > 0));
         digests.map(|(name, _)| name.clone()).collect()
     }
 }
@@ -223,10 +225,7 @@ fn beginning<'a>(text: &str, all: impl Iterator<Item = &'a Holdings>) -> Option<
         padded.parse::<ImageId>().ok()
     };
     let (from, to) = (filled("0")?, filled("f")?);
-    let ids: BTreeSet<ImageId> = all
-        .flat_map(|h| h.images.range(from..=to))
-        .map(|(id, _)| *id)
-        .collect();
+    let ids: BTreeSet<ImageId> = all.flat_map(|h| h.images.range(from..=to)).copied().collect();
     match (ids.first(), ids.len()) {
         (Some(id), 1) => Some(*id),
         (Some(_) | None, _) => None,
@@ -278,6 +277,7 @@ mod tests {
             names: names.iter().map(|n| (*n).to_owned()).collect(),
             architecture: String::new(),
             manifest: None,
+            named_at: BTreeMap::new(),
         }
     }
 
@@ -296,6 +296,16 @@ mod tests {
             all.report(NodeId(node), images).unwrap();
         }
         all
+    }
+
+    #[test]
+    fn an_old_image_that_got_a_name_last_wins_only_that_name() {
+        let mut all = cluster();
+        let mut reverted = held(1, 10, &["web:latest", "db:1"]);
+        reverted.named_at.insert("web:latest".into(), Timestamp(31));
+        all.report(NodeId(1), vec![reverted]).unwrap();
+        let ids = ["web", "db:1"].map(|name| all.resolve(name, |_| true).map(|found| found.id));
+        assert_eq!(ids, [Some(id(1)), Some(id(4))]);
     }
 
     #[test]

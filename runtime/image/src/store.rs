@@ -8,6 +8,7 @@ pub(crate) mod index;
 mod layer_jobs;
 mod layer_sizes;
 mod manifests;
+mod name_times;
 mod needed_layers;
 pub(crate) mod packed;
 mod paths;

@@ -333,6 +333,51 @@ pub(crate) fn keeps_its_private_image(bed: &Bed) -> Outcome {
     equal("the version after that", version_after("")?.trim(), "2")
 }
 
+/// Each way back gives an image that is older than that of the other node.
+pub(crate) fn runs_the_image_that_was_named_last(bed: &Bed) -> Outcome {
+    let folder = bed.hosts.dir().join("site");
+    fs::create_dir_all(&folder)?;
+    let service = "image: app, build: ., deploy: {update_config: {monitor: 1ms}}";
+    fs::write(
+        folder.join("compose.yaml"),
+        format!("services: {{app: {{{service}}}}}"),
+    )?;
+    let compose = format!("compose -f {}/compose.yaml", folder.display());
+    let build = |host, version: u8| -> Outcome {
+        fs::write(
+            folder.join("Dockerfile"),
+            format!("FROM web:v1\nENV V={version}\n"),
+        )?;
+        let time = format!("--build-arg SOURCE_DATE_EPOCH=170000000{version}");
+        bed.ok(host, &format!("{compose} build {time}")).map(drop)
+    };
+    let runs = |after: &str, version: &str| {
+        bed.ok(1, &format!("{compose} up"))?;
+        equal(
+            after,
+            bed.ok(1, "exec site_app.1 sh -c 'echo $V'")?.trim(),
+            version,
+        )
+    };
+    build(1, 1)?;
+    let archive = bed.hosts.dir().join("app.tar");
+    bed.ok(1, &format!("save -o {} app", archive.display()))?;
+    for way_back in [
+        None,
+        Some("tag app app".to_owned()),
+        Some(format!("load -i {}", archive.display())),
+    ] {
+        build(2, 2)?;
+        runs("a build on the second node", "2")?;
+        match &way_back {
+            None => build(1, 1)?,
+            Some(line) => drop(bed.ok(1, line)?),
+        }
+        runs(way_back.as_deref().unwrap_or("a build of the first files"), "1")?;
+    }
+    Ok(())
+}
+
 /// Copies `examples` to the folder of the hosts, and gives the first host stand-ins for the images of `notes` and `board`.
 pub(crate) fn prepare_examples(bed: &Bed) -> Outcome {
     let image = bed.hosts.dir().join("postgres");

@@ -113,6 +113,7 @@ pub(crate) fn build(
         let _place = place;
         let last = match client.images.store.build(context, &request, &client) {
             Ok(id) => {
+                client.images.store.note_naming(&tags);
                 tags.iter().for_each(|tag| log.image("tag", &id, tag));
                 // The image stays, also if its client has left.
                 let _ = client.until_cancelled(client.images.wait_until_reported());

@@ -121,6 +121,7 @@ fn bounded(mut held: Vec<InventoryImage>) -> Vec<w::HeldImage> {
             created_ms: h.created_ms,
             architecture: h.architecture,
             manifest: h.manifest.unwrap_or_default(),
+            named_ms: h.named_ms,
         })
         .collect();
     if images.len() < all {
@@ -144,6 +145,7 @@ mod tests {
             created_ms: n as u64,
             architecture: String::new(),
             manifest: None,
+            named_ms: [].into(),
         };
         assert_eq!(bounded((0..3).map(|n| held(n, 2)).collect()).len(), 3);
         let many = bounded((0..=IMAGES_HELD_MAX).map(|n| held(n, 1)).collect());

@@ -86,6 +86,11 @@ impl ClusterImages {
                     image.architecture
                 },
                 manifest: image.manifest.parse().ok(),
+                named_at: image
+                    .named_ms
+                    .into_iter()
+                    .map(|(name, ms)| (name, Timestamp(ms)))
+                    .collect(),
             })
         };
         let images = images.into_iter().map(held).collect::<Result<Vec<_>, Status>>()?;

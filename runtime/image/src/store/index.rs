@@ -1,9 +1,9 @@
-//! Stores notes about images and layers that may be lost: sizes of layers, the last use of images, and results of build
-//! steps.
+//! Stores notes about images and layers that may be lost: sizes of layers, the last use of images, the times of their
+//! names, and results of build steps.
 //!
 //! If the notes are lost, the store reads sizes and digests from the files again, an image counts as last used when it
-//! arrived, and build steps run again. All notes are in memory, and [`database`] also writes them to disk for the next
-//! start.
+//! arrived, a name is as old as its image, and build steps run again. All notes are in memory, and [`database`] also
+//! writes them to disk for the next start.
 
 mod database;
 
@@ -33,6 +33,8 @@ pub(crate) enum NoteKind {
     Step = 3,
     /// A note about a packed layer, by the digest that registries use: [`BlobNote`].
     Blob = 4,
+    /// A note about the name of an image, by that name: [`NameNote`].
+    Name = 5,
 }
 
 /// A note with the size of an unpacked layer.
@@ -49,6 +51,17 @@ pub(crate) struct ImageNote {
     /// Time of the last use, in milliseconds since 1970.
     #[prost(uint64, tag = "1")]
     pub(crate) used_ms: u64,
+}
+
+/// A note with the time when a user last set a name.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct NameNote {
+    /// ID of the image that got the name.
+    #[prost(string, tag = "1")]
+    pub(crate) id: String,
+    /// The time, in milliseconds since 1970.
+    #[prost(uint64, tag = "2")]
+    pub(crate) at_ms: u64,
 }
 
 /// An entry of the build cache: the result of a build step. A later build with the same step uses it again.

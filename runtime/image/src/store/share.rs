@@ -52,6 +52,8 @@ pub struct InventoryImage {
     pub architecture: String,
     /// A digest among the names that means only this image, and no index.
     pub manifest: Option<String>,
+    /// When a user last set each of the names, if that is known, in milliseconds since 1970.
+    pub named_ms: BTreeMap<String, u64>,
 }
 
 /// Whether the disk is full or read-only. Its images must still reach the nodes that take over its tasks.
@@ -87,6 +89,7 @@ impl ImageStore {
                 created_ms: self.created(&id),
                 architecture,
                 manifest: manifest.map(str::to_owned),
+                named_ms: self.name_times(&id, &references),
                 references,
                 id,
             })
