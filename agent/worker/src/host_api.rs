@@ -149,11 +149,6 @@ fn store_status(error: &StoreError) -> Status {
     }
 }
 
-/// The names that the results of a job have set.
-fn names_in(events: &[w::ImageEvent]) -> Vec<String> {
-    events.iter().flat_map(|event| event.references.clone()).collect()
-}
-
 /// Runs a blocking job that changes images, and sends its progress to the client. The client gets the result only after
 /// the managers know the changed images.
 fn image_job<F>(host: &HostService, action: &'static str, job: F) -> Response<Events<w::ImageEvent>>
@@ -172,7 +167,6 @@ where
         };
         match job(&mut say) {
             Ok(events) => {
-                images.store.note_naming(&names_in(&events));
                 tokio::runtime::Handle::current().block_on(images.wait_until_reported());
                 for event in events.iter().filter(|event| !event.image_id.is_empty()) {
                     let name = event.references.first().unwrap_or(&event.image_id);

@@ -33,7 +33,7 @@ pub struct HeldImage {
     pub architecture: String,
     /// A digest by which a registry names only this image.
     pub manifest: Option<ImageId>,
-    /// When a user last set each of the `names`. For the others, `created` counts.
+    /// When a build or `tag` last set each of the `names`. For the others, `created` counts.
     pub named_at: BTreeMap<String, Timestamp>,
 }
 

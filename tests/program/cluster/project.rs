@@ -333,7 +333,7 @@ pub(crate) fn keeps_its_private_image(bed: &Bed) -> Outcome {
     equal("the version after that", version_after("")?.trim(), "2")
 }
 
-/// Each way back gives an image that is older than that of the other node.
+/// The first node has an image that is older than that of the second.
 pub(crate) fn runs_the_image_that_was_named_last(bed: &Bed) -> Outcome {
     let folder = bed.hosts.dir().join("site");
     fs::create_dir_all(&folder)?;
@@ -362,20 +362,15 @@ pub(crate) fn runs_the_image_that_was_named_last(bed: &Bed) -> Outcome {
     build(1, 1)?;
     let archive = bed.hosts.dir().join("app.tar");
     bed.ok(1, &format!("save -o {} app", archive.display()))?;
-    for way_back in [
-        None,
-        Some("tag app app".to_owned()),
-        Some(format!("load -i {}", archive.display())),
-    ] {
-        build(2, 2)?;
-        runs("a build on the second node", "2")?;
-        match &way_back {
-            None => build(1, 1)?,
-            Some(line) => drop(bed.ok(1, line)?),
-        }
-        runs(way_back.as_deref().unwrap_or("a build of the first files"), "1")?;
-    }
-    Ok(())
+    build(2, 2)?;
+    runs("a build on the second node", "2")?;
+    build(1, 1)?;
+    runs("a build of the first files", "1")?;
+    build(2, 2)?;
+    bed.ok(1, &format!("load -i {}", archive.display()))?;
+    runs("a load, which `run` also makes unasked", "2")?;
+    bed.ok(1, "tag app app")?;
+    runs("a tag", "1")
 }
 
 /// Copies `examples` to the folder of the hosts, and gives the first host stand-ins for the images of `notes` and `board`.

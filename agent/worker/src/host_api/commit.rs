@@ -84,8 +84,6 @@ pub(super) async fn commit(
         })
     };
     let image_id = blocking(work).await??;
-    let (store, named) = (host.images.store.clone(), [name.clone()]);
-    blocking(move || store.note_naming(&named)).await?;
     host.images.wait_until_reported().await;
     let events = &host.containers.events;
     if !name.is_empty() {

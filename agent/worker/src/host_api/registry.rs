@@ -233,8 +233,6 @@ pub(super) fn pull(
             } else {
                 "Image is up to date for"
             };
-            let (store, named) = (images.store.clone(), [name.to_string()]);
-            blocking(move || store.note_naming(&named)).await?;
             log.image("pull", &name.to_string(), &name.name());
             done.push(line(format!("Digest: {digest}")));
             done.push(w::ImageEvent {

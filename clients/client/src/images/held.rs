@@ -48,7 +48,7 @@ pub(crate) async fn build_of<E: CallError>(client: &Client<E>, image: &str) -> O
 }
 
 /// Returns why the running image stays, if a node is absent and the image that `name` means now is older. A name means its
-/// last build on the nodes that answer, so it goes back to an earlier build while the node with the last one is off.
+/// newest build on the nodes that answer, so it goes back to an older build while the node with the newest one is off.
 pub(crate) async fn older_build<E: CallError>(
     client: &Client<E>,
     name: &str,

@@ -53,7 +53,7 @@ pub(crate) struct ImageNote {
     pub(crate) used_ms: u64,
 }
 
-/// A note with the time when a user last set a name.
+/// A note with the time when a build or `tag` last set a name.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct NameNote {
     /// ID of the image that got the name.

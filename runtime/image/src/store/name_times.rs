@@ -1,6 +1,7 @@
-//! Notes when a user has given a name to an image. If nodes have different images under one name, the last one that was named counts.
+//! Notes when a build or `tag` has given a name to an image. If nodes have different images under one name, the last one that was named counts.
 //!
-//! The time of the image cannot tell that: a build from the cache returns an old image.
+//! The time of the image cannot tell that: a build from the cache returns an old image. Loads and pulls note no time, because `run` makes them
+//! unasked, and would bring an old image back for all services.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +10,7 @@ use super::index::{NameNote, NoteKind, now_ms};
 use crate::reference::Reference;
 
 impl ImageStore {
-    /// Notes that a user has just set these names, also if they meant the same images before. Texts that are no tag of this host are ignored.
+    /// Notes that a build or `tag` has just set these names, also if they meant the same images before. Texts that are no tag of this host are ignored.
     pub fn note_naming(&self, names: &[String]) {
         let known = self.references();
         for (name, note) in self.index().all::<NameNote>(NoteKind::Name) {

@@ -52,7 +52,7 @@ pub struct InventoryImage {
     pub architecture: String,
     /// A digest among the names that means only this image, and no index.
     pub manifest: Option<String>,
-    /// When a user last set each of the names, if that is known, in milliseconds since 1970.
+    /// When a build or `tag` last set each of the names, if that is known, in milliseconds since 1970.
     pub named_ms: BTreeMap<String, u64>,
 }
 
