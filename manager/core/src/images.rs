@@ -204,6 +204,16 @@ impl Inventory {
         found
     }
 
+    /// When an image last got this name, on any node; absent if it does not have the name.
+    pub fn named_at(&self, name: &str, found: &ImageHolders) -> Option<Timestamp> {
+        let key = ImageRef::parse(name).key();
+        let named = found
+            .nodes
+            .iter()
+            .filter_map(|node| self.nodes.get(node)?.names.get(&key));
+        named.filter(|(id, _)| *id == found.id).map(|(_, at)| *at).max()
+    }
+
     /// Names and digests of an image in registries, as `NAME@sha256:…`.
     pub fn digests(&self, found: &ImageHolders) -> BTreeSet<String> {
         let holders = found.nodes.iter().filter_map(|node| self.nodes.get(node));

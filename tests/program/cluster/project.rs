@@ -330,7 +330,15 @@ pub(crate) fn keeps_its_private_image(bed: &Bed) -> Outcome {
         "2",
     )?;
     bed.ok(1, "exec private_app.1 cat /data/rows")?;
-    equal("the version after that", version_after("")?.trim(), "2")
+    equal("the version after that", version_after("")?.trim(), "2")?;
+
+    // An older image of the registry gets the name.
+    let older = format!("{}/app:0", registry.address);
+    let build = "build -q --push --build-arg SOURCE_DATE_EPOCH=1";
+    ok(&format!("{build} -t {older} {}", folder.display()))?;
+    ok(&format!("tag {older} {image}"))?;
+    contains(&ok(&up)?, "has been given to an older image")?;
+    equal("the version after a tag", version_after("")?.trim(), "2")
 }
 
 /// The first node has an image that is older than that of the second.

@@ -3,7 +3,7 @@
 use model::NodeId;
 use model::object::NodeState;
 use model::spec::ImageRef;
-use proto::host::{Image, ListImagesRequest, ResolveImageRequest};
+use proto::host::{Image, ListImagesRequest, ResolveImageReply, ResolveImageRequest};
 use tokio::time::timeout;
 
 use crate::calls::{ANSWER_LIMIT, CallError, Client};
@@ -11,11 +11,7 @@ use crate::calls::{ANSWER_LIMIT, CallError, Client};
 /// Maximum number of other nodes that are asked about one image.
 pub(crate) const HOLDERS_MAX: usize = 3;
 
-/// The ID of an image in the cluster, and the IDs of the nodes that have it.
-pub(crate) async fn holders_of<E: CallError>(
-    client: &Client<E>,
-    name: &str,
-) -> Option<(String, Vec<String>)> {
+async fn ask<E: CallError>(client: &Client<E>, name: &str) -> Option<ResolveImageReply> {
     let request = ResolveImageRequest {
         reference: name.to_owned(),
         cluster_only: true,
@@ -23,8 +19,20 @@ pub(crate) async fn holders_of<E: CallError>(
         volumes_for: Some(String::new()),
         ..ResolveImageRequest::default()
     };
-    let found = client.host().resolve_image(request).await.ok()?.into_inner();
-    Some((found.id, found.holders))
+    Some(client.host().resolve_image(request).await.ok()?.into_inner())
+}
+
+/// The ID of an image in the cluster, and the IDs of the nodes that have it.
+pub(crate) async fn holders_of<E: CallError>(
+    client: &Client<E>,
+    name: &str,
+) -> Option<(String, Vec<String>)> {
+    ask(client, name).await.map(|found| (found.id, found.holders))
+}
+
+/// Whether a build or `tag` has set this name after a time, in milliseconds since 1970.
+pub(crate) async fn is_named_after<E: CallError>(client: &Client<E>, name: &str, ms: u64) -> bool {
+    ask(client, name).await.is_some_and(|found| found.named_ms > ms)
 }
 
 pub(crate) async fn images_of<E: CallError>(client: &Client<E>, node: Option<NodeId>) -> Option<Vec<Image>> {

@@ -243,8 +243,10 @@ impl ClusterImages {
                 node_id: id.to_string(),
             })
         };
+        let inventory = self.inventory.lock();
         Ok(wire::FindImageReply {
-            digests: self.inventory.lock().digests(&found).into_iter().collect(),
+            digests: inventory.digests(&found).into_iter().collect(),
+            named_ms: inventory.named_at(reference, &found).map_or(0, |at| at.0),
             id: found.id.to_string(),
             sources: sources(node, &found.nodes)
                 .into_iter()

@@ -253,6 +253,7 @@ impl ImageFinder for Manager {
 fn manager(id: &str, nodes: &[&Node]) -> Arc<Manager> {
     let sources = nodes.iter().zip(1..);
     let found = ImageSources {
+        named_ms: 0,
         digests: Vec::new(),
         id: id.to_owned(),
         nodes: sources
