@@ -33,7 +33,9 @@ pub struct HeldImage {
     pub architecture: String,
     /// A digest by which a registry names only this image.
     pub manifest: Option<ImageId>,
-    /// When a build or `tag` last set each of the `names`. For the others, `created` counts.
+    /// Time when the node last stored the image, as by a load or a pull.
+    pub arrived: Timestamp,
+    /// When a build or `tag` last set each of the `names`, if one has.
     pub named_at: BTreeMap<String, Timestamp>,
 }
 
@@ -72,11 +74,27 @@ pub struct Inventory {
 #[derive(Debug, Clone, Default)]
 struct Holdings {
     images: BTreeSet<ImageId>,
-    /// The image of each name, and the time at which it got that name.
-    names: BTreeMap<String, (ImageId, Timestamp)>,
+    names: BTreeMap<String, Meaning>,
     /// The architecture of the nodes that run an image, by its ID and by the digest of its manifest.
     architectures: BTreeMap<ImageId, &'static str>,
     bytes: usize,
+}
+
+/// The image that a name means on one node.
+#[derive(Debug, Clone, Copy)]
+struct Meaning {
+    id: ImageId,
+    created: Timestamp,
+    arrived: Timestamp,
+    /// When a build or `tag` gave it the name.
+    named_at: Option<Timestamp>,
+}
+
+/// Chooses among the meanings of one name: the last build or `tag` counts, unless a newer image has arrived since.
+fn current(all: impl Iterator<Item = Meaning> + Clone) -> Option<ImageId> {
+    let last = all.clone().filter_map(|own| own.named_at).max();
+    let since = all.filter(|own| own.named_at.max(Some(own.arrived)) >= last);
+    since.max_by_key(|own| (own.created, own.id)).map(|own| own.id)
 }
 
 impl Inventory {
@@ -101,8 +119,13 @@ impl Inventory {
             }
             for name in image.names {
                 holdings.bytes += name.len();
-                let at = image.named_at.get(&name).copied().unwrap_or(image.created);
-                holdings.names.insert(name, (image.id, at));
+                let meaning = Meaning {
+                    id: image.id,
+                    created: image.created,
+                    arrived: image.arrived,
+                    named_at: image.named_at.get(&name).copied(),
+                };
+                holdings.names.insert(name, meaning);
             }
         }
         let others = self.bytes - self.nodes.get(&node).map_or(0, |h| h.bytes);
@@ -128,10 +151,10 @@ impl Inventory {
     /// Finds the image that an image reference means, and the nodes that have this image. Only nodes for which `heard`
     /// returns true count.
     ///
-    /// A digest or an id identifies one image. If nodes have different images with the same name, the one that got it
-    /// last wins, and at equal times the one with the largest id. So all managers answer alike: a name means the last
-    /// build on any node, and a node that missed an update does not bring the old image back. If no node knows the
-    /// name, the reference may be the beginning of exactly one image id.
+    /// A digest or an id identifies one image. If nodes have different images with the same name, the last build or
+    /// `tag` counts, unless a newer image has arrived since; of equally old ones, that with the largest id. So all managers
+    /// answer alike, and a node that missed an update does not bring the old image back. If no node knows the name, the
+    /// reference may be the beginning of exactly one image id.
     pub fn resolve(&self, reference: &str, heard: impl Fn(NodeId) -> bool) -> Option<ImageHolders> {
         self.resolve_among(reference, None, &heard)
     }
@@ -144,9 +167,9 @@ impl Inventory {
         heard: &dyn Fn(NodeId) -> bool,
     ) -> Option<ImageHolders> {
         let image_named = |held: &Holdings, name: &str| {
-            let (id, at) = *held.names.get(name)?;
-            (architecture.is_none() || held.architectures.get(&id).copied() == architecture)
-                .then_some((at, id))
+            let own = *held.names.get(name)?;
+            (architecture.is_none() || held.architectures.get(&own.id).copied() == architecture)
+                .then_some(own)
         };
         let parts = ImageRef::parse(reference);
         let heard_of = || self.nodes.iter().filter(|(node, _)| heard(**node));
@@ -160,12 +183,12 @@ impl Inventory {
             heard_of().find_map(|(_, h)| keys.iter().find_map(|key| image_named(h, key)))
         });
         let id = match parts.digest.unwrap_or(reference).parse::<ImageId>() {
-            Ok(id) => manifest.map_or(id, |(_, id)| id),
+            Ok(id) => manifest.map_or(id, |own| own.id),
             Err(_) if parts.digest.is_some() => return None,
             Err(_) => {
                 let key = parts.key();
-                match heard_of().filter_map(|(_, h)| image_named(h, &key)).max() {
-                    Some((_, id)) => id,
+                match current(heard_of().filter_map(|(_, h)| image_named(h, &key))) {
+                    Some(id) => id,
                     None => beginning(reference, heard_of().map(|(_, h)| h))?,
                 }
             }
@@ -191,27 +214,30 @@ impl Inventory {
             let held = id.filter(|id| holdings.images.contains(id));
             found.extend(
                 named
-                    .map(|(_, (id, _))| *id)
+                    .map(|(_, own)| own.id)
                     .chain(held)
                     .map(|id| (id, BTreeSet::new())),
             );
         }
-        for (name, (id, _)) in self.nodes.values().flat_map(|holdings| &holdings.names) {
-            if let Some(names) = found.get_mut(id) {
+        for (name, own) in self.nodes.values().flat_map(|holdings| &holdings.names) {
+            if let Some(names) = found.get_mut(&own.id) {
                 names.insert(name.clone());
             }
         }
         found
     }
 
-    /// When an image last got this name, on any node; absent if it does not have the name.
+    /// When a build or `tag` last gave this name to an image, on any node.
     pub fn named_at(&self, name: &str, found: &ImageHolders) -> Option<Timestamp> {
         let key = ImageRef::parse(name).key();
         let named = found
             .nodes
             .iter()
             .filter_map(|node| self.nodes.get(node)?.names.get(&key));
-        named.filter(|(id, _)| *id == found.id).map(|(_, at)| *at).max()
+        named
+            .filter(|own| own.id == found.id)
+            .filter_map(|own| own.named_at)
+            .max()
     }
 
     /// Names and digests of an image in registries, as `NAME@sha256:…`.
@@ -219,7 +245,7 @@ impl Inventory {
         let holders = found.nodes.iter().filter_map(|node| self.nodes.get(node));
         let names = holders.flat_map(|h| &h.names);
         let digests =
-            names.filter(|(name, (id, _))| *id == found.id && name.find('@').is_some_and(|at| at > 0));
+            names.filter(|(name, own)| own.id == found.id && name.find('@').is_some_and(|at| at > 0));
         digests.map(|(name, _)| name.clone()).collect()
     }
 }
@@ -287,6 +313,7 @@ mod tests {
             names: names.iter().map(|n| (*n).to_owned()).collect(),
             architecture: String::new(),
             manifest: None,
+            arrived: Timestamp(created),
             named_at: BTreeMap::new(),
         }
     }
@@ -309,13 +336,31 @@ mod tests {
     }
 
     #[test]
-    fn an_old_image_that_got_a_name_last_wins_only_that_name() {
-        let mut all = cluster();
-        let mut reverted = held(1, 10, &["web:latest", "db:1"]);
-        reverted.named_at.insert("web:latest".into(), Timestamp(31));
-        all.report(NodeId(1), vec![reverted]).unwrap();
-        let ids = ["web", "db:1"].map(|name| all.resolve(name, |_| true).map(|found| found.id));
-        assert_eq!(ids, [Some(id(1)), Some(id(4))]);
+    fn the_last_build_or_tag_counts_unless_a_newer_image_has_arrived_since() {
+        // The first node has given the name to an image of the time 10, at the time 50.
+        for (row, created, arrived, named_at, wanted) in [
+            ("a newer image from before", 20, 30, None, 1),
+            ("a newer build from before", 20, 20, Some(20), 1),
+            ("a newer image was loaded since", 20, 60, None, 2),
+            ("a newer build was loaded again", 20, 60, Some(20), 2),
+            ("an older image was loaded since", 5, 60, None, 1),
+            ("an older image was tagged since", 5, 5, Some(60), 2),
+        ] {
+            let mut all = Inventory::default();
+            for (n, created, arrived, named_at) in [(1, 10, 10, Some(50)), (2, created, arrived, named_at)] {
+                let mut image = held(n, created, &["web:1"]);
+                image.arrived = Timestamp(arrived);
+                image
+                    .named_at
+                    .extend(named_at.map(|at| ("web:1".into(), Timestamp(at))));
+                all.report(NodeId(n.into()), vec![image]).unwrap();
+            }
+            assert_eq!(
+                all.resolve("web:1", |_| true).map(|found| found.id),
+                Some(id(wanted)),
+                "{row}"
+            );
+        }
     }
 
     #[test]

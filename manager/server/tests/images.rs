@@ -225,12 +225,7 @@ async fn reports_are_checked_and_nodes_find_images() {
     let reply = c.find("web:1").await.unwrap();
     assert_eq!(reply.id, ImageId([1; 32]).to_string());
     assert!(reply.sources.is_empty(), "a node is not sent to itself");
-    assert_eq!(reply.named_ms, 1, "a name without a time is as old as its image");
-    let unnamed = dispatch::FindImageReply {
-        named_ms: 0,
-        ..reply.clone()
-    };
-    assert_eq!(c.find(&pinned("other:1", 1)).await.unwrap(), unnamed);
+    assert_eq!(c.find(&pinned("other:1", 1)).await.unwrap(), reply);
     let wrong = dispatch::HeldImage {
         id: "sha256:../x".into(),
         ..dispatch::HeldImage::default()

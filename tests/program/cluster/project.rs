@@ -334,11 +334,18 @@ pub(crate) fn keeps_its_private_image(bed: &Bed) -> Outcome {
 
     // An older image of the registry gets the name.
     let older = format!("{}/app:0", registry.address);
+    fs::write(folder.join("Dockerfile"), "FROM scratch\nCOPY Dockerfile /\n")?;
     let build = "build -q --push --build-arg SOURCE_DATE_EPOCH=1";
     ok(&format!("{build} -t {older} {}", folder.display()))?;
     ok(&format!("tag {older} {image}"))?;
     contains(&ok(&up)?, "has been given to an older image")?;
-    equal("the version after a tag", version_after("")?.trim(), "2")
+    equal("the version after a tag", version_after("")?.trim(), "2")?;
+    ok(&format!("{up} --force-recreate"))?;
+    equal(
+        "a warning after a later deploy",
+        ok(&up)?.contains("older image"),
+        false,
+    )
 }
 
 /// The first node has an image that is older than that of the second.
@@ -354,7 +361,7 @@ pub(crate) fn runs_the_image_that_was_named_last(bed: &Bed) -> Outcome {
     let build = |host, version: u8| -> Outcome {
         fs::write(
             folder.join("Dockerfile"),
-            format!("FROM web:v1\nENV V={version}\n"),
+            format!("FROM web:v1\nENV V={version}\nCOPY Dockerfile /\n"),
         )?;
         let time = format!("--build-arg SOURCE_DATE_EPOCH=170000000{version}");
         bed.ok(host, &format!("{compose} build {time}")).map(drop)
@@ -378,7 +385,11 @@ pub(crate) fn runs_the_image_that_was_named_last(bed: &Bed) -> Outcome {
     bed.ok(1, &format!("load -i {}", archive.display()))?;
     runs("a load, which `run` also makes unasked", "2")?;
     bed.ok(1, "tag app app")?;
-    runs("a tag", "1")
+    runs("a tag", "1")?;
+    bed.ok(2, &format!("save -o {} app", archive.display()))?;
+    bed.ok(2, "rmi -f app")?;
+    bed.ok(2, &format!("load -i {}", archive.display()))?;
+    runs("a load of the newer image", "2")
 }
 
 /// Copies `examples` to the folder of the hosts, and gives the first host stand-ins for the images of `notes` and `board`.

@@ -44,7 +44,7 @@ pub(crate) struct ImageSources {
     pub(crate) nodes: Vec<(NodeId, String)>,
     /// Names of the image in registries, as `NAME@sha256:…`. Empty if the image was built or loaded in the cluster.
     pub(crate) digests: Vec<String>,
-    /// When the image last got the name that was asked for, in milliseconds since 1970; 0: unknown.
+    /// When a build or `tag` last gave the image the name that was asked for, in milliseconds since 1970; 0: none has.
     pub(crate) named_ms: u64,
 }
 

@@ -93,6 +93,7 @@ mod tests {
                 names,
                 architecture: String::new(),
                 manifest: None,
+                arrived: Timestamp(0),
                 named_at: [].into(),
             };
             all.report(NodeId(node), vec![image]).unwrap();

@@ -86,6 +86,8 @@ impl ClusterImages {
                     image.architecture
                 },
                 manifest: image.manifest.parse().ok(),
+                // An older node tells only the first of these times.
+                arrived: Timestamp(image.created_ms.max(image.arrived_ms)),
                 named_at: image
                     .named_ms
                     .into_iter()

@@ -1,6 +1,6 @@
-//! Notes when a build or `tag` has given a name to an image. If nodes have different images under one name, the last one that was named counts.
+//! Notes when a build or `tag` has given a name to an image. The leader needs that if nodes have different images under one name.
 //!
-//! The time of the image cannot tell that: a build from the cache returns an old image. Loads and pulls note no time, because `run` makes them
+//! The time of the image does not do: a build from the cache returns an old image. Loads and pulls note no time, because `run` makes them
 //! unasked, and would bring an old image back for all services.
 
 use std::collections::BTreeMap;

@@ -8,7 +8,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 use model::spec::{ImageRef, Reading, ServiceSpec, StackSpec};
 
 use crate::calls::Client;
-use crate::images::held::{build_of, is_named_after, older_build};
+use crate::images::held::{build_of, is_named_since, older_build};
 use crate::images::{self, ResolvedImage};
 use crate::stack::decide::options::ImageOptions;
 use crate::stack::frontend::Frontend;
@@ -183,7 +183,7 @@ async fn find<F: Frontend>(
                         found.warning = match (pulled, kept) {
                             // A copy from before the last `--pull always` is no wish to go back.
                             (Some((_, pulled_ms)), Some((_, kept_ms))) if pulled_ms < kept_ms => {
-                                is_named_after(client, name, kept_ms).await.then(|| format!(
+                                is_named_since(client, name, running, kept_ms).await.then(|| format!(
                                     "the image stays, because {name} has been given to an older image. To go back to that one, write {} as the image",
                                     found.image
                                 ))
