@@ -377,9 +377,9 @@ const ALL: &[(&str, Start, Scenario)] = &[
         project::keeps_its_private_image,
     ),
     (
-        "a project runs the image that got its name last, on any node",
+        "a project warns of a revert that it passes over",
         Start::Cluster(2, 0),
-        project::runs_the_image_that_was_named_last,
+        project::warns_of_a_revert_that_it_passes_over,
     ),
     (
         "the notes of the example project outlive changes",

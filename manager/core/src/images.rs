@@ -33,8 +33,6 @@ pub struct HeldImage {
     pub architecture: String,
     /// A digest by which a registry names only this image.
     pub manifest: Option<ImageId>,
-    /// Time when the node last stored the image, as by a load or a pull.
-    pub arrived: Timestamp,
     /// When a build or `tag` last set each of the `names`, if one has.
     pub named_at: BTreeMap<String, Timestamp>,
 }
@@ -73,28 +71,12 @@ pub struct Inventory {
 
 #[derive(Debug, Clone, Default)]
 struct Holdings {
-    images: BTreeSet<ImageId>,
-    names: BTreeMap<String, Meaning>,
+    images: BTreeMap<ImageId, Timestamp>,
+    names: BTreeMap<String, ImageId>,
+    named_at: BTreeMap<String, Timestamp>,
     /// The architecture of the nodes that run an image, by its ID and by the digest of its manifest.
     architectures: BTreeMap<ImageId, &'static str>,
     bytes: usize,
-}
-
-/// The image that a name means on one node.
-#[derive(Debug, Clone, Copy)]
-struct Meaning {
-    id: ImageId,
-    created: Timestamp,
-    arrived: Timestamp,
-    /// When a build or `tag` gave it the name.
-    named_at: Option<Timestamp>,
-}
-
-/// Chooses among the meanings of one name: the last build or `tag` counts, unless a newer image has arrived since.
-fn current(all: impl Iterator<Item = Meaning> + Clone) -> Option<ImageId> {
-    let last = all.clone().filter_map(|own| own.named_at).max();
-    let since = all.filter(|own| own.named_at.max(Some(own.arrived)) >= last);
-    since.max_by_key(|own| (own.created, own.id)).map(|own| own.id)
 }
 
 impl Inventory {
@@ -110,7 +92,7 @@ impl Inventory {
         }
         let mut holdings = Holdings::default();
         for image in images {
-            holdings.images.insert(image.id);
+            holdings.images.insert(image.id, image.created);
             if let Some(host) = architectures::host_architecture(&image.architecture) {
                 let digests = image.manifest.into_iter().chain([image.id]);
                 holdings
@@ -119,13 +101,11 @@ impl Inventory {
             }
             for name in image.names {
                 holdings.bytes += name.len();
-                let meaning = Meaning {
-                    id: image.id,
-                    created: image.created,
-                    arrived: image.arrived,
-                    named_at: image.named_at.get(&name).copied(),
-                };
-                holdings.names.insert(name, meaning);
+                if let Some(at) = image.named_at.get(&name) {
+                    holdings.bytes += name.len();
+                    holdings.named_at.insert(name.clone(), *at);
+                }
+                holdings.names.insert(name, image.id);
             }
         }
         let others = self.bytes - self.nodes.get(&node).map_or(0, |h| h.bytes);
@@ -151,10 +131,10 @@ impl Inventory {
     /// Finds the image that an image reference means, and the nodes that have this image. Only nodes for which `heard`
     /// returns true count.
     ///
-    /// A digest or an id identifies one image. If nodes have different images with the same name, the last build or
-    /// `tag` counts, unless a newer image has arrived since; of equally old ones, that with the largest id. So all managers
-    /// answer alike, and a node that missed an update does not bring the old image back. If no node knows the name, the
-    /// reference may be the beginning of exactly one image id.
+    /// A digest or an id identifies one image. If nodes have different images with the same name, the newest image
+    /// wins, and of equally old ones the one with the largest id. So all managers answer alike: a name means the newest
+    /// build on any node, and a node that missed an update does not bring the old image back. If no node knows the
+    /// name, the reference may be the beginning of exactly one image id.
     pub fn resolve(&self, reference: &str, heard: impl Fn(NodeId) -> bool) -> Option<ImageHolders> {
         self.resolve_among(reference, None, &heard)
     }
@@ -167,9 +147,8 @@ impl Inventory {
         heard: &dyn Fn(NodeId) -> bool,
     ) -> Option<ImageHolders> {
         let image_named = |held: &Holdings, name: &str| {
-            let own = *held.names.get(name)?;
-            (architecture.is_none() || held.architectures.get(&own.id).copied() == architecture)
-                .then_some(own)
+            let id = *held.names.get(name)?;
+            (architecture.is_none() || held.architectures.get(&id).copied() == architecture).then_some(id)
         };
         let parts = ImageRef::parse(reference);
         let heard_of = || self.nodes.iter().filter(|(node, _)| heard(**node));
@@ -183,18 +162,22 @@ impl Inventory {
             heard_of().find_map(|(_, h)| keys.iter().find_map(|key| image_named(h, key)))
         });
         let id = match parts.digest.unwrap_or(reference).parse::<ImageId>() {
-            Ok(id) => manifest.map_or(id, |own| own.id),
+            Ok(id) => manifest.unwrap_or(id),
             Err(_) if parts.digest.is_some() => return None,
             Err(_) => {
                 let key = parts.key();
-                match current(heard_of().filter_map(|(_, h)| image_named(h, &key))) {
-                    Some(id) => id,
+                let named = heard_of().filter_map(|(_, h)| {
+                    let id = image_named(h, &key)?;
+                    Some((*h.images.get(&id)?, id))
+                });
+                match named.max() {
+                    Some((_, id)) => id,
                     None => beginning(reference, heard_of().map(|(_, h)| h))?,
                 }
             }
         };
         let nodes: BTreeSet<NodeId> = heard_of()
-            .filter(|(_, h)| h.images.contains(&id))
+            .filter(|(_, h)| h.images.contains_key(&id))
             .map(|(node, _)| *node)
             .collect();
         (!nodes.is_empty()).then_some(ImageHolders { id, nodes })
@@ -211,41 +194,36 @@ impl Inventory {
         let mut found: BTreeMap<ImageId, BTreeSet<String>> = BTreeMap::new();
         for holdings in self.nodes.values() {
             let named = holdings.names.iter().filter(|(name, _)| is_meant(name));
-            let held = id.filter(|id| holdings.images.contains(id));
+            let held = id.filter(|id| holdings.images.contains_key(id));
             found.extend(
                 named
-                    .map(|(_, own)| own.id)
+                    .map(|(_, id)| *id)
                     .chain(held)
                     .map(|id| (id, BTreeSet::new())),
             );
         }
-        for (name, own) in self.nodes.values().flat_map(|holdings| &holdings.names) {
-            if let Some(names) = found.get_mut(&own.id) {
+        for (name, id) in self.nodes.values().flat_map(|holdings| &holdings.names) {
+            if let Some(names) = found.get_mut(id) {
                 names.insert(name.clone());
             }
         }
         found
     }
 
-    /// When a build or `tag` last gave this name to an image, on any node.
-    pub fn named_at(&self, name: &str, found: &ImageHolders) -> Option<Timestamp> {
+    /// The time, the node and the image of the last build or `tag` that has set a name. It does not decide what the name means,
+    /// because a build from the cache of an old checkout would take services back.
+    pub fn last_naming(&self, name: &str) -> Option<(Timestamp, NodeId, ImageId)> {
         let key = ImageRef::parse(name).key();
-        let named = found
-            .nodes
-            .iter()
-            .filter_map(|node| self.nodes.get(node)?.names.get(&key));
-        named
-            .filter(|own| own.id == found.id)
-            .filter_map(|own| own.named_at)
-            .max()
+        let nodes = self.nodes.iter();
+        let all = nodes.filter_map(|(node, h)| Some((*h.named_at.get(&key)?, *node, *h.names.get(&key)?)));
+        all.max()
     }
 
     /// Names and digests of an image in registries, as `NAME@sha256:…`.
     pub fn digests(&self, found: &ImageHolders) -> BTreeSet<String> {
         let holders = found.nodes.iter().filter_map(|node| self.nodes.get(node));
         let names = holders.flat_map(|h| &h.names);
-        let digests =
-            names.filter(|(name, own)| own.id == found.id && name.find('@').is_some_and(|at| at > 0));
+        let digests = names.filter(|(name, id)| **id == found.id && name.find('@').is_some_and(|at| at > 0));
         digests.map(|(name, _)| name.clone()).collect()
     }
 }
@@ -261,7 +239,10 @@ fn beginning<'a>(text: &str, all: impl Iterator<Item = &'a Holdings>) -> Option<
         padded.parse::<ImageId>().ok()
     };
     let (from, to) = (filled("0")?, filled("f")?);
-    let ids: BTreeSet<ImageId> = all.flat_map(|h| h.images.range(from..=to)).copied().collect();
+    let ids: BTreeSet<ImageId> = all
+        .flat_map(|h| h.images.range(from..=to))
+        .map(|(id, _)| *id)
+        .collect();
     match (ids.first(), ids.len()) {
         (Some(id), 1) => Some(*id),
         (Some(_) | None, _) => None,
@@ -313,7 +294,6 @@ mod tests {
             names: names.iter().map(|n| (*n).to_owned()).collect(),
             architecture: String::new(),
             manifest: None,
-            arrived: Timestamp(created),
             named_at: BTreeMap::new(),
         }
     }
@@ -336,31 +316,14 @@ mod tests {
     }
 
     #[test]
-    fn the_last_build_or_tag_counts_unless_a_newer_image_has_arrived_since() {
-        // The first node has given the name to an image of the time 10, at the time 50.
-        for (row, created, arrived, named_at, wanted) in [
-            ("a newer image from before", 20, 30, None, 1),
-            ("a newer build from before", 20, 20, Some(20), 1),
-            ("a newer image was loaded since", 20, 60, None, 2),
-            ("a newer build was loaded again", 20, 60, Some(20), 2),
-            ("an older image was loaded since", 5, 60, None, 1),
-            ("an older image was tagged since", 5, 5, Some(60), 2),
-        ] {
-            let mut all = Inventory::default();
-            for (n, created, arrived, named_at) in [(1, 10, 10, Some(50)), (2, created, arrived, named_at)] {
-                let mut image = held(n, created, &["web:1"]);
-                image.arrived = Timestamp(arrived);
-                image
-                    .named_at
-                    .extend(named_at.map(|at| ("web:1".into(), Timestamp(at))));
-                all.report(NodeId(n.into()), vec![image]).unwrap();
-            }
-            assert_eq!(
-                all.resolve("web:1", |_| true).map(|found| found.id),
-                Some(id(wanted)),
-                "{row}"
-            );
-        }
+    fn the_last_naming_is_known_but_the_newest_image_keeps_the_name() {
+        let mut all = cluster();
+        let mut reverted = held(1, 10, &["web:latest", "db:1"]);
+        reverted.named_at.insert("web:latest".into(), Timestamp(31));
+        all.report(NodeId(1), vec![reverted]).unwrap();
+        assert_eq!(all.last_naming("web"), Some((Timestamp(31), NodeId(1), id(1))));
+        assert_eq!(all.last_naming("db:1"), None);
+        assert_eq!(all.resolve("web", |_| true).map(|found| found.id), Some(id(3)));
     }
 
     #[test]

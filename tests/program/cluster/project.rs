@@ -338,18 +338,12 @@ pub(crate) fn keeps_its_private_image(bed: &Bed) -> Outcome {
     let build = "build -q --push --build-arg SOURCE_DATE_EPOCH=1";
     ok(&format!("{build} -t {older} {}", folder.display()))?;
     ok(&format!("tag {older} {image}"))?;
-    contains(&ok(&up)?, "has been given to an older image")?;
-    equal("the version after a tag", version_after("")?.trim(), "2")?;
-    ok(&format!("{up} --force-recreate"))?;
-    equal(
-        "a warning after a later deploy",
-        ok(&up)?.contains("older image"),
-        false,
-    )
+    contains(&ok(&up)?, "is not the image that this deploy takes")?;
+    equal("the version after a tag", version_after("")?.trim(), "2")
 }
 
-/// The first node has an image that is older than that of the second.
-pub(crate) fn runs_the_image_that_was_named_last(bed: &Bed) -> Outcome {
+/// A build from the cache gives an older image than the other node has under that name.
+pub(crate) fn warns_of_a_revert_that_it_passes_over(bed: &Bed) -> Outcome {
     let folder = bed.hosts.dir().join("site");
     fs::create_dir_all(&folder)?;
     let service = "image: app, build: ., deploy: {update_config: {monitor: 1ms}}";
@@ -366,30 +360,22 @@ pub(crate) fn runs_the_image_that_was_named_last(bed: &Bed) -> Outcome {
         let time = format!("--build-arg SOURCE_DATE_EPOCH=170000000{version}");
         bed.ok(host, &format!("{compose} build {time}")).map(drop)
     };
-    let runs = |after: &str, version: &str| {
-        bed.ok(1, &format!("{compose} up"))?;
-        equal(
-            after,
-            bed.ok(1, "exec site_app.1 sh -c 'echo $V'")?.trim(),
-            version,
-        )
+    // The version that runs, and whether `up` has warned.
+    let up = || {
+        let said = bed.types(1, &format!("{compose} up"))?.all();
+        let version = bed.ok(1, "exec site_app.1 sh -c 'echo $V'")?;
+        Ok::<_, Failed>((
+            version.trim().parse::<u8>()?,
+            said.contains("`rswarm image rm app` on h1"),
+        ))
     };
     build(1, 1)?;
-    let archive = bed.hosts.dir().join("app.tar");
-    bed.ok(1, &format!("save -o {} app", archive.display()))?;
     build(2, 2)?;
-    runs("a build on the second node", "2")?;
+    equal("after a build on the second node", up()?, (2, false))?;
     build(1, 1)?;
-    runs("a build of the first files", "1")?;
-    build(2, 2)?;
-    bed.ok(1, &format!("load -i {}", archive.display()))?;
-    runs("a load, which `run` also makes unasked", "2")?;
-    bed.ok(1, "tag app app")?;
-    runs("a tag", "1")?;
-    bed.ok(2, &format!("save -o {} app", archive.display()))?;
-    bed.ok(2, "rmi -f app")?;
-    bed.ok(2, &format!("load -i {}", archive.display()))?;
-    runs("a load of the newer image", "2")
+    equal("after a revert", up()?, (2, true))?;
+    bed.ok(1, "image rm app")?;
+    equal("after the advice", up()?, (2, false))
 }
 
 /// Copies `examples` to the folder of the hosts, and gives the first host stand-ins for the images of `notes` and `board`.

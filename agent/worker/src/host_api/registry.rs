@@ -419,7 +419,7 @@ async fn volumes(images: &Images, request: w::ResolveImageRequest) -> Result<w::
     if let Ok(known) = images.manager.find(&request.reference).await {
         reply.holders = known.nodes.iter().map(|(node, _)| node.to_string()).collect();
         wanted.clone_from(&known.id);
-        (reply.id, reply.named_ms) = (known.id, known.named_ms);
+        (reply.id, reply.last_naming) = (known.id, known.last_naming);
     }
     let store = images.store.clone();
     let paths = match blocking(move || store.resolve(&wanted)).await? {

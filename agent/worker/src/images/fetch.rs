@@ -44,8 +44,8 @@ pub(crate) struct ImageSources {
     pub(crate) nodes: Vec<(NodeId, String)>,
     /// Names of the image in registries, as `NAME@sha256:…`. Empty if the image was built or loaded in the cluster.
     pub(crate) digests: Vec<String>,
-    /// When a build or `tag` last gave the image the name that was asked for, in milliseconds since 1970; 0: none has.
-    pub(crate) named_ms: u64,
+    /// The last build or `tag` of the name that was asked for. It may have named another image.
+    pub(crate) last_naming: Option<proto::types::ImageNaming>,
 }
 
 /// Why the manager did not name any node that has the image.

@@ -122,7 +122,6 @@ fn bounded(mut held: Vec<InventoryImage>) -> Vec<w::HeldImage> {
             architecture: h.architecture,
             manifest: h.manifest.unwrap_or_default(),
             named_ms: h.named_ms,
-            arrived_ms: h.arrived_ms,
         })
         .collect();
     if images.len() < all {
@@ -147,7 +146,6 @@ mod tests {
             architecture: String::new(),
             manifest: None,
             named_ms: [].into(),
-            arrived_ms: 0,
         };
         assert_eq!(bounded((0..3).map(|n| held(n, 2)).collect()).len(), 3);
         let many = bounded((0..=IMAGES_HELD_MAX).map(|n| held(n, 1)).collect());

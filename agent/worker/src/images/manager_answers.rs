@@ -73,7 +73,7 @@ async fn find_once(sessions: &CurrentSession, reference: &str) -> Result<ImageSo
     Ok(ImageSources {
         id: reply.id,
         digests: reply.digests,
-        named_ms: reply.named_ms,
+        last_naming: reply.last_naming,
         nodes: reply.sources.into_iter().filter_map(node).collect(),
     })
 }

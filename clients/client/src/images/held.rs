@@ -4,6 +4,7 @@ use model::NodeId;
 use model::object::NodeState;
 use model::spec::ImageRef;
 use proto::host::{Image, ListImagesRequest, ResolveImageReply, ResolveImageRequest};
+use proto::types::ImageNaming;
 use tokio::time::timeout;
 
 use crate::calls::{ANSWER_LIMIT, CallError, Client};
@@ -30,25 +31,6 @@ pub(crate) async fn holders_of<E: CallError>(
     ask(client, name).await.map(|found| (found.id, found.holders))
 }
 
-/// The earliest among the last changes of the services that have an image, in milliseconds since 1970.
-async fn deployed_ms<E: CallError>(client: &Client<E>, running: &str) -> Option<u64> {
-    let services = client.services(&[]).await.ok()?;
-    let users = (services.iter()).filter(|(s, ..)| s.spec.task.images().any(|image| image == running));
-    let since = users.map(|(s, ..)| s.origin.as_ref().map_or(s.meta.updated_at, |o| o.at));
-    Some(since.min()?.0)
-}
-
-/// Whether a build or `tag` has set `name` since the `running` image was deployed. After `down`, only the time of its build is known.
-pub(crate) async fn is_named_since<E: CallError>(
-    client: &Client<E>,
-    name: &str,
-    running: &str,
-    built_ms: u64,
-) -> bool {
-    let named_ms = ask(client, name).await.map_or(0, |found| found.named_ms);
-    named_ms > built_ms && deployed_ms(client, running).await.is_none_or(|ms| named_ms > ms)
-}
-
 pub(crate) async fn images_of<E: CallError>(client: &Client<E>, node: Option<NodeId>) -> Option<Vec<Image>> {
     let mut host = client.host_of(node);
     let listed = timeout(ANSWER_LIMIT, host.list_images(ListImagesRequest::default())).await;
@@ -70,7 +52,7 @@ pub(crate) async fn build_of<E: CallError>(client: &Client<E>, image: &str) -> O
 }
 
 /// Returns why the running image stays, if a node is absent and the image that `name` means now is older. A name means its
-/// last build on the nodes that answer, so it goes back to an earlier build while the node with the last one is off.
+/// newest build on the nodes that answer, so it goes back to an older build while the node with the newest one is off.
 pub(crate) async fn older_build<E: CallError>(
     client: &Client<E>,
     name: &str,
@@ -84,12 +66,30 @@ pub(crate) async fn older_build<E: CallError>(
     let running_ms = match build_of(client, running).await {
         Some((_, built_ms)) => built_ms,
         // Only absent nodes have the running image. It was built before the first service got it.
-        None => deployed_ms(client, running).await?,
+        None => {
+            let services = client.services(&[]).await.ok()?;
+            let users =
+                (services.iter()).filter(|(s, ..)| s.spec.task.images().any(|image| image == running));
+            let since = users.map(|(s, ..)| s.origin.as_ref().map_or(s.meta.updated_at, |o| o.at));
+            since.min()?.0
+        }
     };
     goes_back((id.as_str(), built_ms), (running, running_ms)).then(|| {
         format!(
-            "the image stays, because a node is not ready and {name} now means an older build. To run that build, \
+            "the image stays, because a node is not ready and the others have only an older build of {name}. To run that build, \
              write {name}@{id} as the image"
+        )
+    })
+}
+
+/// Returns a warning if a build or `tag` has given `name` to an older image, after the `taken` one was built. That may be a revert.
+pub(crate) async fn passed_over<E: CallError>(client: &Client<E>, name: &str, taken: &str) -> Option<String> {
+    let ImageNaming { id, host, at_ms } = ask(client, name).await?.last_naming?;
+    let (taken_id, built_ms) = build_of(client, taken).await?;
+    (taken_id != id && built_ms < at_ms).then(|| {
+        format!(
+            "the last build or tag of {name}, on {host}, is not the image that this deploy takes, because that one is newer. To go back, \
+             write {name}@{id} as the image. Otherwise run `rswarm image rm {name}` on {host}"
         )
     })
 }

@@ -246,7 +246,6 @@ mod tests {
             names: names.split(' ').map(full).collect(),
             architecture: String::new(),
             manifest: None,
-            arrived: Timestamp(0),
             named_at: [].into(),
         });
         held.report(NodeId(1), images.into()).unwrap();

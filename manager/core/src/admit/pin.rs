@@ -298,7 +298,6 @@ mod tests {
                 names: ["web:1".to_owned(), format!("web@{pulled_as}")].into(),
                 architecture: String::new(),
                 manifest: None,
-                arrived: Timestamp(0),
                 named_at: [].into(),
             };
             inventory.report(NodeId(1), vec![held]).unwrap();

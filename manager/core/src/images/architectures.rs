@@ -117,7 +117,6 @@ mod tests {
             names: names.iter().map(|name| (*name).to_owned()).collect(),
             architecture: architecture.into(),
             manifest: (n == 5).then_some(id(8)),
-            arrived: Timestamp(0),
             named_at: [].into(),
         };
         let (index, manifest) = (format!("pulled@{}", id(9)), format!("pushed@{}", id(8)));

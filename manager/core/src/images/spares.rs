@@ -20,7 +20,10 @@ impl Inventory {
     /// An image with its first `most` holders that are not down; `None` if a registry has it, or no such node.
     pub fn built(&self, state: &State, image: &str, most: usize) -> Option<ImageHolders> {
         let id: ImageId = ImageRef::parse(image).digest?.parse().ok()?;
-        let holders = self.nodes.iter().filter(|(_, held)| held.images.contains(&id));
+        let holders = self
+            .nodes
+            .iter()
+            .filter(|(_, held)| held.images.contains_key(&id));
         let is_up = |node: &NodeId| {
             state
                 .node(*node)
@@ -93,7 +96,6 @@ mod tests {
                 names,
                 architecture: String::new(),
                 manifest: None,
-                arrived: Timestamp(0),
                 named_at: [].into(),
             };
             all.report(NodeId(node), vec![image]).unwrap();

@@ -86,8 +86,6 @@ impl ClusterImages {
                     image.architecture
                 },
                 manifest: image.manifest.parse().ok(),
-                // An older node tells only the first of these times.
-                arrived: Timestamp(image.created_ms.max(image.arrived_ms)),
                 named_at: image
                     .named_ms
                     .into_iter()
@@ -246,9 +244,16 @@ impl ClusterImages {
             })
         };
         let inventory = self.inventory.lock();
+        let last_naming = inventory.last_naming(reference).and_then(|(at, node, id)| {
+            Some(proto::types::ImageNaming {
+                id: id.to_string(),
+                host: state.node(node)?.description.hostname.clone(),
+                at_ms: at.0,
+            })
+        });
         Ok(wire::FindImageReply {
             digests: inventory.digests(&found).into_iter().collect(),
-            named_ms: inventory.named_at(reference, &found).map_or(0, |at| at.0),
+            last_naming,
             id: found.id.to_string(),
             sources: sources(node, &found.nodes)
                 .into_iter()

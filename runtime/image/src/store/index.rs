@@ -2,7 +2,7 @@
 //! names, and results of build steps.
 //!
 //! If the notes are lost, the store reads sizes and digests from the files again, an image counts as last used when it
-//! arrived, a name counts as loaded with its image, and build steps run again. All notes are in memory, and [`database`] also
+//! arrived, a name has no time, and build steps run again. All notes are in memory, and [`database`] also
 //! writes them to disk for the next start.
 
 mod database;

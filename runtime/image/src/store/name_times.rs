@@ -1,7 +1,6 @@
-//! Notes when a build or `tag` has given a name to an image. The leader needs that if nodes have different images under one name.
+//! Notes when a build or `tag` has given a name to an image, so that a deploy can warn if it takes another one.
 //!
-//! The time of the image does not do: a build from the cache returns an old image. Loads and pulls note no time, because `run` makes them
-//! unasked, and would bring an old image back for all services.
+//! Loads and pulls note no time, because `run` makes them unasked.
 
 use std::collections::BTreeMap;
 
@@ -29,7 +28,7 @@ impl ImageStore {
         self.changes().notify();
     }
 
-    /// When a user has given each of these names to the image `id`, in milliseconds since 1970. Names without such a note are missing.
+    /// When a build or `tag` has given each of these names to the image `id`, in milliseconds since 1970. Names without such a note are missing.
     pub(super) fn name_times(&self, id: &str, names: &[String]) -> BTreeMap<String, u64> {
         let with_time = |name: &String| {
             let note: NameNote = self.index().get(NoteKind::Name, name.as_bytes())?;
@@ -44,7 +43,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_has_a_time_only_while_it_means_the_image_that_a_user_gave_it() {
+    fn a_name_has_a_time_only_while_it_means_the_image_that_got_it() {
         let dir = tempfile::tempdir().unwrap();
         let store = ImageStore::open(dir.path()).unwrap();
         let [one, other] = ["amd64", "arm64"].map(|architecture| {

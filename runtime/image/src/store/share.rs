@@ -48,13 +48,11 @@ pub struct InventoryImage {
     /// Time when the image was created, in milliseconds since 1970. If the image config has no such time, this is the
     /// time when the image arrived on this host.
     pub created_ms: u64,
-    /// Time when this host last stored the image, in milliseconds since 1970; 0: unknown.
-    pub arrived_ms: u64,
     /// Processor architecture, with the name that Go uses; empty if it is unknown.
     pub architecture: String,
     /// A digest among the names that means only this image, and no index.
     pub manifest: Option<String>,
-    /// When a build or `tag` last set each of the names, if that is known, in milliseconds since 1970.
+    /// When a build or `tag` last set each of the names, if one has, in milliseconds since 1970.
     pub named_ms: BTreeMap<String, u64>,
 }
 
@@ -89,7 +87,6 @@ impl ImageStore {
                 digests.find(|digest| self.documents_of(digest, &id).is_some_and(|all| all.len() == 1));
             Some(InventoryImage {
                 created_ms: self.created(&id),
-                arrived_ms: self.arrived(&id).unwrap_or(0),
                 architecture,
                 manifest: manifest.map(str::to_owned),
                 named_ms: self.name_times(&id, &references),
@@ -100,19 +97,14 @@ impl ImageStore {
         Ok(self.ids()?.into_iter().filter_map(held).collect())
     }
 
-    fn arrived(&self, id: &str) -> Option<u64> {
-        let at = fs::metadata(self.config_path(id)).ok()?.modified().ok()?;
-        u64::try_from(at.duration_since(UNIX_EPOCH).ok()?.as_millis()).ok()
-    }
-
     pub(crate) fn created(&self, id: &str) -> u64 {
         let created = self.document(id).map(|d| milliseconds(d.created.as_deref()));
+        let came = || {
+            let at = fs::metadata(self.config_path(id)).ok()?.modified().ok()?;
+            u64::try_from(at.duration_since(UNIX_EPOCH).ok()?.as_millis()).ok()
+        };
         // Tools for reproducible builds write the year 1970, which has no meaning.
-        created
-            .ok()
-            .filter(|ms| *ms > 0)
-            .or_else(|| self.arrived(id))
-            .unwrap_or(0)
+        created.ok().filter(|ms| *ms > 0).or_else(came).unwrap_or(0)
     }
 
     /// Returns an image with everything that another host needs to fetch it. Layers that were built on this host are packed now, if

@@ -8,7 +8,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 use model::spec::{ImageRef, Reading, ServiceSpec, StackSpec};
 
 use crate::calls::Client;
-use crate::images::held::{build_of, is_named_since, older_build};
+use crate::images::held::{build_of, older_build, passed_over};
 use crate::images::{self, ResolvedImage};
 use crate::stack::decide::options::ImageOptions;
 use crate::stack::frontend::Frontend;
@@ -131,7 +131,7 @@ async fn answer<F: Frontend>(
     frontend: &F,
     question: &Question<'_>,
 ) -> Result<ResolvedImage, F::Error> {
-    let (name, found) = (question.name, find(client, frontend, question).await?);
+    let (name, mut found) = (question.name, find(client, frontend, question).await?);
     if let Some(running) = question.running
         && images::is_open(&found.image)
         && let Some(why) = older_build(client, name, running).await
@@ -142,6 +142,11 @@ async fn answer<F: Frontend>(
             warning: Some(why),
             ..found
         });
+    }
+    // Whoever asks for the image of the registry means no local one.
+    let is_local = question.policy != PullPolicy::Always || images::is_open(&found.image);
+    if is_local && found.is_found && found.warning.is_none() {
+        found.warning = passed_over(client, name, &found.image).await;
     }
     Ok(found)
 }
@@ -180,18 +185,10 @@ async fn find<F: Frontend>(
                                 return Ok(found);
                             }
                         }
-                        found.warning = match (pulled, kept) {
-                            // A copy from before the last `--pull always` is no wish to go back.
-                            (Some((_, pulled_ms)), Some((_, kept_ms))) if pulled_ms < kept_ms => {
-                                is_named_since(client, name, running, kept_ms).await.then(|| format!(
-                                    "the image stays, because {name} has been given to an older image. To go back to that one, write {} as the image",
-                                    found.image
-                                ))
-                            }
-                            _ => Some(format!(
-                                "the image stays, because the pulled {name} is not known to be newer: --pull always takes that of the registry"
-                            )),
-                        }
+                        let is_older = pulled.zip(kept).is_some_and(|(pulled, kept)| pulled.1 < kept.1);
+                        found.warning = (!is_older).then(|| format!(
+                            "the image stays, because the pulled {name} is not known to be newer: --pull always takes that of the registry"
+                        ))
                     }
                 }
             }
