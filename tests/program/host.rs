@@ -45,7 +45,7 @@ mod walks;
 #[path = "host/web_socket.rs"]
 mod web_socket;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -53,6 +53,7 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::os::unix::net::UnixDatagram;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitCode, Output, Stdio};
+use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
 use begins::begins;
@@ -291,6 +292,15 @@ fn closed_to_others(host: &mut Host) -> Result<(), Failed> {
 
 /// What a test must give back: mounts, network namespaces and links, cgroups of ours.
 fn machine() -> BTreeMap<&'static str, usize> {
+    // A mount of another program on this machine ends here too, when that program removes its folder.
+    static INHERITED: LazyLock<BTreeSet<String>> = LazyLock::new(mounts);
+    fn mounts() -> BTreeSet<String> {
+        let all = fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
+        // The ID, the parent, the device, the root and the folder.
+        let place = |line: &str| Vec::from_iter(line.split(' ').take(5)).join(" ");
+        all.lines().map(place).collect()
+    }
+    let inherited = &*INHERITED;
     let lines = |file: &str, word: &str| {
         fs::read_to_string(file)
             .unwrap_or_default()
@@ -308,7 +318,7 @@ fn machine() -> BTreeMap<&'static str, usize> {
         })
         .count();
     BTreeMap::from([
-        ("mounts", lines("/proc/self/mountinfo", "")),
+        ("mounts", mounts().difference(inherited).count()),
         ("links", lines("/proc/net/dev", "rs-hosttest")),
         ("cgroups", cgroups),
     ])
