@@ -164,7 +164,9 @@ impl ProjectPaths {
                 !is_of_project || is_placed
             };
             if is_on_each_node {
-                if is_of_project && stack.environment.node == ProjectNode::Remote {
+                let is_copy =
+                    is_of_project && mount.read_only && matches!(mount.kind, MountKind::Bind { .. });
+                if is_copy && stack.environment.node == ProjectNode::Remote {
                     let message = format!(
                         "{} is not copied, because the service has its own placement: each of its nodes must have {source}. `configs` sends a file to any node",
                         entry.mount.source

@@ -338,7 +338,7 @@ pub(crate) fn keeps_its_private_image(bed: &Bed) -> Outcome {
     let build = "build -q --push --build-arg SOURCE_DATE_EPOCH=1";
     ok(&format!("{build} -t {older} {}", folder.display()))?;
     ok(&format!("tag {older} {image}"))?;
-    contains(&ok(&up)?, "is not the image that this deploy takes")?;
+    contains(&ok(&up)?, "to an older image")?;
     equal("the version after a tag", version_after("")?.trim(), "2")
 }
 
@@ -366,15 +366,17 @@ pub(crate) fn warns_of_a_revert_that_it_passes_over(bed: &Bed) -> Outcome {
         let version = bed.ok(1, "exec site_app.1 sh -c 'echo $V'")?;
         Ok::<_, Failed>((
             version.trim().parse::<u8>()?,
-            said.contains("`rswarm image rm app` on h1"),
+            said.contains("on h1 has given app to an older image"),
         ))
     };
     build(1, 1)?;
+    equal("the first version", up()?, (1, false))?;
     build(2, 2)?;
     equal("after a build on the second node", up()?, (2, false))?;
     build(1, 1)?;
     equal("after a revert", up()?, (2, true))?;
-    bed.ok(1, "image rm app")?;
+    let newer = bed.ok(2, "image ls -q --no-trunc app")?;
+    bed.ok(2, &format!("tag {} app", newer.trim()))?;
     equal("after the advice", up()?, (2, false))
 }
 

@@ -84,12 +84,17 @@ pub(crate) async fn older_build<E: CallError>(
 
 /// Returns a warning if a build or `tag` has given `name` to an older image, after the `taken` one was built. That may be a revert.
 pub(crate) async fn passed_over<E: CallError>(client: &Client<E>, name: &str, taken: &str) -> Option<String> {
-    let ImageNaming { id, host, at_ms } = ask(client, name).await?.last_naming?;
-    let (taken_id, built_ms) = build_of(client, taken).await?;
-    (taken_id != id && built_ms < at_ms).then(|| {
+    let found = ask(client, name).await?;
+    let ImageNaming { id, host, at_ms } = found.last_naming?;
+    if ImageRef::parse(taken).digest.unwrap_or(&found.id) == id {
+        return None;
+    }
+    let (taken_id, taken_ms) = build_of(client, taken).await?;
+    let (_, other_ms) = build_of(client, &format!("{name}@{id}")).await?;
+    (other_ms < taken_ms && taken_ms < at_ms).then(|| {
         format!(
-            "the last build or tag of {name}, on {host}, is not the image that this deploy takes, because that one is newer. To go back, \
-             write {name}@{id} as the image. Otherwise run `rswarm image rm {name}` on {host}"
+            "a build or tag on {host} has given {name} to an older image, but this deploy takes the newer one. To go back, write \
+             {name}@{id} as the image. To end this warning, run `rswarm tag {taken_id} {name}` on a node that has the newer image"
         )
     })
 }

@@ -436,7 +436,7 @@ fn the_docker_socket_is_named_once_and_each_missing_path_of_the_nodes() {
 fn a_placement_warns_of_the_files_that_stay_on_a_laptop() {
     let placed = "deploy: {placement: {constraints: [node.hostname==h2]}}";
     let text = file(
-        &format!("volumes: ['./site.conf:/s:ro', '/srv:/d'], {placed}"),
+        &format!("volumes: ['./site.conf:/s:ro', './data:/e', '/srv:/d:ro'], {placed}"),
         "",
         "",
     );
