@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use hosts::Host;
 
-use crate::bed::{Bed, Outcome, PATIENCE, contains, equal, fail, is, until, within};
+use crate::bed::{Bed, Outcome, PATIENCE, contains, equal, fail, is, text_of, until, within};
 
 /// Until a write is accepted after the leader was lost. Tests share a machine, so this leaves room for Raft's own timeouts and split
 /// votes. `tests/benches/cluster.rs` measures the times.
@@ -40,10 +40,12 @@ fn one_history(bed: &Bed, managers: u8) -> Outcome {
     until("the managers agree", PATIENCE, || {
         let mut seen = BTreeSet::new();
         for number in 1..=managers {
-            seen.insert((
-                position(bed, number)?,
-                bed.ok(number, "network ls --format {{.Name}}")?,
-            ));
+            // A manager that was cut off answers with its last known state until it has found the leader.
+            let networks = match bed.ok(number, "network ls --format {{.Name}}") {
+                Ok(networks) => networks,
+                Err(not_yet) => return Ok(Err(text_of(&not_yet))),
+            };
+            seen.insert((position(bed, number)?, networks));
         }
         Ok(if seen.len() == 1 {
             Ok(())

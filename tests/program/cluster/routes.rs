@@ -339,7 +339,11 @@ pub(crate) fn every_host_serves_every_route(bed: &Bed) -> Outcome {
             }
         }
     }
-    let stored = String::from_utf8_lossy(&fs::read(bed.host(2).data().join("assigned"))?).into_owned();
+    let file = bed.host(2).data().join("assigned");
+    until("h2 has stored its assignments", PATIENCE, || {
+        Ok(is(fs::exists(&file)?, true))
+    })?;
+    let stored = String::from_utf8_lossy(&fs::read(file)?).into_owned();
     equal(
         "the key is on disk",
         stored.contains(key.lines().nth(1).ok_or("no key")?),
