@@ -60,7 +60,7 @@ impl HomeLink {
 
 impl SourceLink for HomeLink {
     fn call(&self, question: Vec<u8>) -> Result<Vec<u8>, AnyError> {
-        let (sender, answer) = oneshot::channel();
+        let (sender, mut answer) = oneshot::channel();
         let request = w::PullRequest {
             wanted: None,
             volume: self.volume,
@@ -70,9 +70,8 @@ impl SourceLink for HomeLink {
         // A question that is sent while the call ends stays in the channel, and nothing drops its sender.
         let answer = self.runtime.block_on(async {
             tokio::select! {
-                biased;
-                answer = answer => answer.ok(),
-                () = self.questions.closed() => None,
+                answer = &mut answer => answer.ok(),
+                () = self.questions.closed() => answer.try_recv().ok(),
             }
         });
         answer.ok_or_else(|| "the call to the volume's node has ended".into())
