@@ -46,10 +46,8 @@ pub(crate) fn databases_move_under_load(bed: &Bed) -> Outcome {
     }
     equal("changed odd files", odd_files(&postgres.data(2), true)?, odd)?;
 
-    bed.ok(1, "stack rm sqlite")?;
-    until("the container has ended", PATIENCE, || {
-        Ok(is(bed.containers(2, "sqlite")?.len(), 0))
-    })?;
+    bed.ok(1, "stack rm --detach=false sqlite")?;
+    equal("containers of sqlite", bed.containers(2, "sqlite")?.len(), 0)?;
     sqlite.ok("rm --cluster", "")?;
     until("the home and the copy are removed", PATIENCE, || {
         Ok(is(
