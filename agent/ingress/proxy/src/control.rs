@@ -159,7 +159,7 @@ impl Control {
         let (sender, reply) = oneshot::channel();
         let reply = tokio::time::timeout(CALL_TIMEOUT, async {
             self.calls.send((frame, sender)).await.ok()?;
-            reply.await.ok()
+            replies::wait(&self.calls, reply).await
         });
         let reply = reply
             .await

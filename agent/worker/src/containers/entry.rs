@@ -130,14 +130,10 @@ impl Entry {
         let gone = || ContainerError::NoContainer {
             name: self.config().name.clone(),
         };
-        let (reply, mut answer) = oneshot::channel();
+        let (reply, answer) = oneshot::channel();
         let request = Request { input, stop, reply };
         self.requests.send(request).await.map_err(|_| gone())?;
-        tokio::select! {
-            answer = &mut answer => answer.map_err(|_| gone())?,
-            // A request that is sent just as the worker ends stays in the channel, and is never dropped.
-            () = self.requests.closed() => answer.try_recv().map_err(|_| gone())?,
-        }
+        replies::wait(&self.requests, answer).await.ok_or_else(gone)?
     }
 
     /// Waits until no other change of the container is in progress. `verb` names the own change, for errors.

@@ -60,20 +60,14 @@ impl HomeLink {
 
 impl SourceLink for HomeLink {
     fn call(&self, question: Vec<u8>) -> Result<Vec<u8>, AnyError> {
-        let (sender, mut answer) = oneshot::channel();
+        let (sender, answer) = oneshot::channel();
         let request = w::PullRequest {
             wanted: None,
             volume: self.volume,
             question,
         };
         let _ = self.questions.blocking_send((request, sender));
-        // A question that is sent while the call ends stays in the channel, and nothing drops its sender.
-        let answer = self.runtime.block_on(async {
-            tokio::select! {
-                answer = &mut answer => answer.ok(),
-                () = self.questions.closed() => answer.try_recv().ok(),
-            }
-        });
+        let answer = self.runtime.block_on(replies::wait(&self.questions, answer));
         answer.ok_or_else(|| "the call to the volume's node has ended".into())
     }
 }
