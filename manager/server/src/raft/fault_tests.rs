@@ -377,10 +377,14 @@ impl SmallDisk {
     }
 }
 
+/// Copies the folder of an open log, without temporary files: on a full disk, each attempt to start a segment creates
+/// one and removes it again.
 fn copy_folder(from: &Path, to: &Path) {
     for file in std::fs::read_dir(from).unwrap() {
         let file = file.unwrap();
-        std::fs::copy(file.path(), to.join(file.file_name())).unwrap();
+        if file.path().extension() != Some("tmp".as_ref()) {
+            std::fs::copy(file.path(), to.join(file.file_name())).unwrap();
+        }
     }
 }
 
