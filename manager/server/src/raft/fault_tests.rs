@@ -419,7 +419,11 @@ async fn m19_a_log_on_a_full_disk_acknowledges_nothing_and_continues_when_there_
     );
     let copy = tempfile::tempdir().unwrap();
     copy_folder(&small.raft(), copy.path());
+    // A crash during the creation of a segment leaves this file.
+    let unfinished = segment_path(copy.path(), 1).with_extension("seg.tmp");
+    std::fs::write(&unfinished, "").unwrap();
     let (mut crashed, torn) = reopen(copy.path()).unwrap();
+    assert!(!unfinished.exists());
     assert_eq!((indexes(&mut crashed).await.len() as u64, torn), (done, None));
 
     small.free();
@@ -465,6 +469,15 @@ async fn m19_a_manager_on_a_full_disk_reports_that_at_once_and_can_be_stopped() 
     assert!(error.to_string().starts_with("E_DISK_FULL"), "{error}");
     // A snapshot that does not fit is repeated later and does not stop openraft.
     log.raft.trigger().snapshot().await.unwrap();
+    // The disk stays full long enough for the snapshot to fail.
+    let early = tokio::time::timeout(
+        2 * RETRY_WHEN_FULL,
+        log.raft
+            .wait(None)
+            .metrics(|m| m.snapshot.is_some(), "a snapshot"),
+    )
+    .await;
+    assert!(early.is_err(), "{early:?}");
     small.free();
     let mut disk = log.disk();
     let freed = tokio::time::timeout(Duration::from_secs(10), disk.wait_for(|d| *d == DiskState::Ok));
