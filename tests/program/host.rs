@@ -240,7 +240,10 @@ fn open_to_others(folder: &Path) -> Result<Vec<PathBuf>, Failed> {
     while let Some(folder) = folders.pop() {
         for entry in fs::read_dir(&folder)? {
             let entry = entry?;
-            let meta = entry.metadata()?;
+            // The daemon can rename a temporary file after it was listed.
+            let Some(meta) = files::unless_missing(entry.metadata())? else {
+                continue;
+            };
             if meta.is_symlink() || meta.mode() & 0o005 == 0 {
                 continue;
             }

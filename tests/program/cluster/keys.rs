@@ -9,7 +9,7 @@ use crate::bed::{Bed, Outcome, PATIENCE, contains, equal, fail, is, until};
 
 const SECRET: &str = "SECRET-VALUE-7f3a9c51";
 
-/// Every file below a folder, by path.
+/// The files below a folder, by path. A temporary file that a running daemon renames after it was listed is left out.
 fn files(folder: &Path) -> Result<BTreeMap<String, Vec<u8>>, libtest_mimic::Failed> {
     let mut found = BTreeMap::new();
     let mut folders = vec![folder.to_owned()];
@@ -23,7 +23,8 @@ fn files(folder: &Path) -> Result<BTreeMap<String, Vec<u8>>, libtest_mimic::Fail
             if entry.file_type()?.is_dir() {
                 folders.push(entry.path());
             } else if entry.file_type()?.is_file() {
-                found.insert(entry.path().display().to_string(), fs::read(entry.path())?);
+                let bytes = files::unless_missing(fs::read(entry.path()))?;
+                found.extend(bytes.map(|bytes| (entry.path().display().to_string(), bytes)));
             }
         }
     }
