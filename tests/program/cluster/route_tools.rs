@@ -108,10 +108,11 @@ impl<'a> Clients<'a> {
         let words = shlex::split(line).ok_or("a quote is not closed")?;
         let mut command = Command::new(&words[0]);
         command.args(&words[1..]).current_dir(&self.dir).process_group(0);
-        command
-            .env_clear()
-            .env("HOME", &self.dir)
-            .envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
+        command.env_clear().env("HOME", &self.dir);
+        // A killed Chromium leaves a folder in TMPDIR, which `.ci/apart` removes.
+        for name in ["PATH", "TMPDIR"] {
+            command.envs(std::env::var_os(name).map(|value| (name, value)));
+        }
         command.stdin(Stdio::null()).stdout(Stdio::piped());
         let child = hosts::inside(&self.bed.hosts.outside(), || command.spawn())?;
         Ok(child.map_err(|e| format!("{}: {e}: `bash tests/run` installs the program", words[0]))?)
