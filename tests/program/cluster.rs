@@ -20,6 +20,8 @@ mod browser;
 mod certificates;
 #[path = "cluster/chart.rs"]
 mod chart;
+#[path = "common/clean_env.rs"]
+mod clean_env;
 #[path = "cluster/console_pages.rs"]
 mod console_pages;
 #[path = "cluster/console_sessions.rs"]

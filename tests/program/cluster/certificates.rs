@@ -10,6 +10,7 @@ use libtest_mimic::Failed;
 use serde_json::json;
 
 use crate::bed::{Bed, Outcome, PATIENCE, contains, equal, is, text_of, until};
+use crate::clean_env;
 
 /// The failpoints of the first certificate, in their order.
 const STEPS: [&str; 7] = [
@@ -85,14 +86,11 @@ impl<'a> Pebble<'a> {
 
     fn command(&self, line: &str) -> Result<Command, Failed> {
         let words = shlex::split(line).ok_or("a quote is not closed")?;
-        let mut command = Command::new(&words[0]);
+        let mut command = clean_env::command(&words[0]);
         command
             .args(&words[1..])
             .current_dir(&self.dir)
             .stdin(Stdio::null());
-        command
-            .env_clear()
-            .envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
         command.envs([
             ("PEBBLE_VA_NOSLEEP", "1"),
             ("PEBBLE_WFE_NONCEREJECT", "0"),

@@ -4,7 +4,7 @@ use std::fs;
 use std::io::{BufRead, BufReader};
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Stdio};
 
 use hosts::CommandOutput;
 use libtest_mimic::Failed;
@@ -12,7 +12,7 @@ use rustix::process::{Pid, Signal, kill_process_group};
 use serde_json::Value;
 
 use crate::bed::{Bed, Outcome, PATIENCE, contains, equal, fail, is, until};
-use crate::testapp;
+use crate::{clean_env, testapp};
 
 /// The name of the scenario that is skipped without grpcurl, for which Debian has no package.
 pub(crate) const GRPC_SCENARIO: &str = "grpcurl calls a service through its route";
@@ -106,13 +106,9 @@ impl<'a> Clients<'a> {
 
     fn start(&self, line: &str) -> Result<Child, Failed> {
         let words = shlex::split(line).ok_or("a quote is not closed")?;
-        let mut command = Command::new(&words[0]);
+        let mut command = clean_env::command(&words[0]);
         command.args(&words[1..]).current_dir(&self.dir).process_group(0);
-        command.env_clear().env("HOME", &self.dir);
-        // A killed Chromium leaves a folder in TMPDIR, which `.ci/apart` removes.
-        for name in ["PATH", "TMPDIR"] {
-            command.envs(std::env::var_os(name).map(|value| (name, value)));
-        }
+        command.env("HOME", &self.dir);
         command.stdin(Stdio::null()).stdout(Stdio::piped());
         let child = hosts::inside(&self.bed.hosts.outside(), || command.spawn())?;
         Ok(child.map_err(|e| format!("{}: {e}: `bash tests/run` installs the program", words[0]))?)

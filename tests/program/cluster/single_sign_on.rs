@@ -10,6 +10,7 @@ use libtest_mimic::Failed;
 use serde_json::{Value, json};
 
 use crate::bed::{Bed, Outcome, PATIENCE, contains, equal, fail, text_of, until};
+use crate::clean_env;
 
 pub(crate) const SCENARIO: &str = "people and pipelines log in by OpenID Connect";
 
@@ -44,7 +45,7 @@ struct Laptop<'a> {
 impl Laptop<'_> {
     fn command(&self, line: &str) -> Result<Command, Failed> {
         let words = shlex::split(line).ok_or("a quote is not closed")?;
-        let mut command = Command::new(if words[0] == "rswarm" {
+        let mut command = clean_env::command(if words[0] == "rswarm" {
             env!("CARGO_BIN_EXE_rswarm")
         } else {
             &words[0]
@@ -52,9 +53,7 @@ impl Laptop<'_> {
         command
             .args(&words[1..])
             .current_dir(&self.dir)
-            .stdin(Stdio::null())
-            .env_clear();
-        command.envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
+            .stdin(Stdio::null());
         command.env("HOME", &self.dir).env("PYTHONPATH", packages());
         Ok(command)
     }

@@ -13,6 +13,7 @@ use rustix::process::{Pid, Signal, kill_process_group};
 use serde_json::{Value, json};
 
 use crate::bed::{Outcome, PATIENCE, fail, until};
+use crate::clean_env;
 
 /// WebDriver's codes of keys. Control stays down up to the end of a text.
 pub(crate) const ENTER: char = '\u{e007}';
@@ -61,14 +62,8 @@ impl Browser {
     /// Starts a browser whose files are in `home`.
     pub(crate) fn start(home: &Path) -> Result<Self, Failed> {
         std::fs::create_dir_all(home)?;
-        let mut command = Command::new("chromedriver");
-        command.arg("--port=0").env_clear().env("HOME", home);
-        command.envs(
-            ["PATH", "TMPDIR"]
-                .map(|name| Some((name, std::env::var_os(name)?)))
-                .into_iter()
-                .flatten(),
-        );
+        let mut command = clean_env::command("chromedriver");
+        command.arg("--port=0").env("HOME", home);
         let (driver, port) = Server::start(command, "ChromeDriver was started successfully on port ")?;
         let mut browser = Self {
             _driver: driver,
