@@ -183,7 +183,7 @@ pub struct ServiceAccess {
     pub new_authorities: BTreeMap<String, String>,
     /// For each task, the ports of routes whose clients it must not get, because its revision has no such port.
     pub unfit_ports: BTreeMap<TaskId, BTreeSet<TaskPort>>,
-    /// The TCP ports of the tasks that are published, exposed or routed. Empty below [`crate::Level::LISTENING`].
+    /// The TCP ports of the tasks that are published, exposed or routed.
     pub declared_ports: BTreeSet<u16>,
     /// For each running task without a check, the declared ports on which it has not listened. Most tasks have no entry.
     pub closed_ports: BTreeMap<TaskId, BTreeSet<u16>>,

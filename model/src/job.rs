@@ -15,7 +15,7 @@ pub struct JobStatus {
     /// Active runs of the job and its last ended runs, oldest first.
     pub runs: Vec<JobRun>,
     /// Next time of the schedule; absent: it has no more. The log entry that starts or skips a run also writes the next time, so
-    /// that no run starts twice. It also moves on while the job rests: an older leader would not set it again at a scaling.
+    /// that no run starts twice. It also moves on while the job rests.
     pub next_at: Option<Timestamp>,
     /// Number of scheduled runs that were skipped, because another run was active or the starting deadline had passed.
     pub missed: u64,

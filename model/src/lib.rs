@@ -43,7 +43,6 @@ pub mod check;
 pub mod constraint;
 pub mod cron;
 pub mod fields;
-pub mod level_needs;
 
 // The order of log lines from several sources.
 pub mod merge;

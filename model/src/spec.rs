@@ -27,7 +27,6 @@ mod random_parts;
 mod release;
 mod route;
 mod route_guards;
-mod route_levels;
 mod route_login;
 mod route_rules;
 mod secret;

@@ -246,31 +246,24 @@ fn facts(task: &Task, node: TemplateNode<'_>) -> Value {
 
 /// The texts of a container spec that may have template fields.
 fn texts(container: &ContainerSpec) -> impl Iterator<Item = &str> {
-    texts_of_all_versions(container).chain(texts_of_new_versions(container))
-}
-
-fn texts_of_all_versions(container: &ContainerSpec) -> impl Iterator<Item = &str> {
     let hooks = [&container.pre_start, &container.post_start, &container.pre_stop];
     let of_hooks = hooks.into_iter().flatten().flat_map(|hook| &hook.env);
     let of_mounts = container.mounts.iter().filter_map(|mount| match &mount.kind {
         MountKind::Volume { name: source, .. } | MountKind::Bind { source, .. } => Some(source),
         MountKind::Tmpfs(_) | MountKind::Scratch { .. } => None,
     });
-    let all = (container.env.iter())
-        .chain([&container.hostname])
-        .chain(of_hooks)
-        .chain(of_mounts);
-    all.map(String::as_str)
-}
-
-/// Texts in which builds below level 4 fill in nothing.
-fn texts_of_new_versions(container: &ContainerSpec) -> impl Iterator<Item = &str> {
     let targets = container.mounts.iter().map(|mount| &mount.target);
     let of_volumes = container.mounts.iter().flat_map(|mount| match &mount.kind {
         MountKind::Volume { options, labels, .. } => options.values().chain(labels.values()).collect(),
         MountKind::Bind { .. } | MountKind::Tmpfs(_) | MountKind::Scratch { .. } => Vec::new(),
     });
-    targets.chain(of_volumes).map(String::as_str)
+    let all = (container.env.iter())
+        .chain([&container.hostname])
+        .chain(of_hooks)
+        .chain(of_mounts)
+        .chain(targets)
+        .chain(of_volumes);
+    all.map(String::as_str)
 }
 
 /// The templates in a container spec that cannot be filled in with example values for the facts about the task and its node, each
@@ -287,21 +280,6 @@ pub fn problems<'a>(
     };
     let templates = texts(container).filter(|text| text.contains("{{"));
     templates.filter_map(move |text| Some((text, expand(text, &task(), EXAMPLE).err()?.0)))
-}
-
-/// The first template in a container spec that builds below level 4 cannot fill in.
-pub fn newer(container: &ContainerSpec) -> Option<&str> {
-    let mut old = texts_of_all_versions(container);
-    let mut new = texts_of_new_versions(container);
-    old.find(|text| fill_in_fields(text, |name| field(name, &Task::default(), EXAMPLE)).is_none())
-        .or_else(|| new.find(|text| text.contains("{{")))
-}
-
-/// The first template in a container spec with an ordinal or an address, which builds below
-/// [`Level::TASK_FIELDS`](crate::Level::TASK_FIELDS) lack.
-pub(crate) fn with_task_fields(container: &ContainerSpec) -> Option<&str> {
-    let fields = [".Task.Ordinal", ".Task.Address", ".Node.Address"];
-    texts(container).find(|text| text.contains("{{") && fields.iter().any(|name| text.contains(name)))
 }
 
 /// Whether a template gives each slot its own text.
@@ -424,36 +402,5 @@ mod tests {
         }
         assert!(check_file(b"{{if}}").is_err() && check_file(&[0xff]).is_err());
         assert_eq!(check_file(br#"{{secret "later"}}"#), Ok(()));
-    }
-
-    #[test]
-    fn earlier_builds_know_plain_fields() {
-        let newer_env = |text: &str| {
-            let container = ContainerSpec {
-                env: vec![text.to_owned()],
-                ..ContainerSpec::default()
-            };
-            newer(&container).is_some()
-        };
-        for (text, expected) in [
-            ("a", false),
-            ("{{.Task.Slot}}-{{ .Node.ID }}", false),
-            ("{{.Service.Labels.tier}}", true),
-            ("{{.Task.Slot|len}}", true),
-            ("{{.Task.Slot}}{{if .Task.Slot}}a{{end}}", true),
-            (r#"{{"{{"}}"#, true),
-        ] {
-            assert_eq!(newer_env(text), expected, "{text}");
-        }
-        let mount = Mount {
-            kind: MountKind::Tmpfs(TmpfsMount::default()),
-            target: "/{{.Task.Slot}}".into(),
-            read_only: false,
-        };
-        let container = ContainerSpec {
-            mounts: vec![mount],
-            ..ContainerSpec::default()
-        };
-        assert_eq!(newer(&container), Some("/{{.Task.Slot}}"));
     }
 }

@@ -31,7 +31,7 @@ pub struct VolumeDuty {
     pub life: String,
     /// Whether the cluster was never restored. Then the backups that name no life are its own too.
     pub is_first_life: bool,
-    /// Whether the cluster has [`crate::Level::SPARE_SEALS`].
+    /// Whether a seal may lie outside the disk of its volume.
     pub allows_spare_seal: bool,
 }
 
@@ -87,7 +87,7 @@ pub struct VolumeReport {
     pub hindrance: String,
     /// Whether the node, a standby, has failed to fetch an image of these tasks.
     pub lacks_image: bool,
-    /// Whether the node will prove its copy when the home is away, and has not done so. An older agent never says this.
+    /// Whether the node will prove its copy when the home is away, and has not done so.
     pub is_unproven: bool,
     /// When the last check began that found all bytes of the copy right.
     pub proven_at: Option<Timestamp>,

@@ -110,7 +110,6 @@ fn task(service: &Service, spec: &Arc<model::spec::TaskSpec>, slot: u32, id: u12
     }))
 }
 
-/// A cluster at the newest level.
 fn cluster(ids: &mut Counter) -> Object {
     let mut request = admit::ClusterRequest::default();
     request.description.level = model::Level::OURS;

@@ -92,10 +92,7 @@ pub use service::{create_service, remove_services, scale_services, update_servic
 pub use sleep::{put_to_sleep, wake_service};
 pub use stack::{check_migrations_go_on, deploy_stack, deploy_stack_in_its_reading};
 pub use stack_removal::{purge_stacks, remove_stacks, take_down_manifests, take_down_stacks};
-pub use stack_rollback::{
-    RollbackOptions, find_revision, require_stack_history, require_stack_sources, rollback_stack,
-    rollback_with, stack_record,
-};
+pub use stack_rollback::{RollbackOptions, find_revision, rollback_stack, rollback_with, stack_record};
 pub use stale::DeployBasis;
 pub use switch::{Switch, switch_services};
 
@@ -165,8 +162,7 @@ fn replaced_config(state: &State, key: model::object::Key) -> Option<Object> {
     let mut named = state
         .services()
         .flat_map(|s| crate::state::references(&s.spec.task));
-    let may_go = state.level() >= model::Level::DOCKER_MODEL && !named.any(|used| used == key);
-    crate::stacks::as_earlier(config).filter(|_| may_go)
+    crate::stacks::as_earlier(config).filter(|_| !named.any(|used| used == key))
 }
 
 #[cfg(test)]

@@ -138,7 +138,7 @@ fn peer(node: &Node, data_path_port: Option<u16>) -> Peer {
         address: node.description.address.clone(),
         key: node.description.tunnel_key,
         answers: node.description.answers,
-        answers_narrow: node.description.level >= model::Level::NARROW_PATHS,
+        answers_narrow: true,
         data_path_port,
     }
 }
@@ -414,7 +414,7 @@ pub fn endpoints(state: &State, service: &Service) -> ServiceEndpoints {
 /// The index of the last log entry that may have changed the result of [`endpoints_by`].
 fn view_changed(state: &State, service: &Service) -> u64 {
     // The tasks of other services matter only if they can take its ports.
-    if !service.holds_ports(state.level()) {
+    if !service.holds_ports() {
         return state.index();
     }
     state.view_inputs_changed().max(state.tasks_changed(service.id))
@@ -709,9 +709,7 @@ pub fn affected(state: &State, changes: &Changes) -> Affected {
             }
             (Some(Object::Task(task)), None) | (None, Some(Object::Task(task))) => is_placed(task),
             (Some(Object::Cluster(before)), Some(Object::Cluster(after))) => {
-                before.ingress != after.ingress
-                    || before.level != after.level
-                    || floating::key(before) != floating::key(after)
+                before.ingress != after.ingress || floating::key(before) != floating::key(after)
             }
             (Some(Object::Certificate(before)), Some(Object::Certificate(after))) => {
                 !before.serves_the_same(after)

@@ -10,9 +10,9 @@ mod words;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use model::Timestamp;
 use model::audit::{Actor, AuditRecord, AuditedObject};
 use model::object::{AccessEntry, Key, Object};
-use model::{Level, Timestamp};
 
 use crate::access::stack_of;
 use crate::state::State;
@@ -34,11 +34,8 @@ const TEXT_MAX: usize = 400;
 
 /// Returns the record of a request whose transaction is `txn`, as an action to add to it. `path` is the path of the rpc.
 ///
-/// There is no record below [`Level::ACCESS`], and none for housekeeping, such as the time of a token's last use.
+/// There is no record for housekeeping, such as the time of a token's last use.
 pub fn record(before: &State, txn: &Txn, actor: &Actor, path: &str, at: Timestamp) -> Option<Action> {
-    if before.level() < Level::ACCESS {
-        return None;
-    }
     let (mut main, mut side) = (BTreeMap::new(), BTreeMap::new());
     for (key, after) in written(txn) {
         let was = before.object(key);

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
+use model::Timestamp;
 use model::audit::Actor;
 use model::object::{Key, Object};
 use model::spec::NameError;
-use model::{Level, Timestamp};
 
 use crate::allocate::EndpointError;
 use crate::state::{FindError, Kind, Scratch, State};
@@ -218,25 +218,4 @@ impl From<NameError> for Refusal {
     fn from(error: NameError) -> Self {
         Self::invalid(error.to_string())
     }
-}
-
-/// Refuses a feature that needs a higher level than the cluster has. `they_would` describes what hosts that know only
-/// the present level would do with the feature.
-///
-/// # Errors
-/// [`Refusal`] with the command that raises the level.
-pub(crate) fn require_level(
-    state: &State,
-    level: Level,
-    what: &str,
-    they_would: &str,
-) -> Result<(), Refusal> {
-    let written = state.level();
-    if written >= level {
-        return Ok(());
-    }
-    Err(Refusal::invalid(format!(
-        "E_LEVEL: {what}: this needs feature level {level}, but the cluster uses level {written}, and hosts that know only level \
-         {written} would {they_would}: raise the level with rswarm swarm update --level newest"
-    )))
 }

@@ -41,7 +41,7 @@ use model::ids::IdSource;
 use model::object::{Meta, Object, Service, SlotKey, Task, TaskLoss, TaskStatus};
 use model::spec::{Life, ServiceMode, ServiceSpec, SlotOrder, TaskSpec};
 use model::task_state::{DesiredState, TaskState};
-use model::{Level, ServiceId, TaskId, Timestamp, template};
+use model::{ServiceId, TaskId, Timestamp, template};
 
 pub(crate) use begun::has_reached_all_slots;
 pub(crate) use kept_files::only_restarts;
@@ -390,7 +390,7 @@ fn fill_slot(
         now,
         ids,
     );
-    if last.is_some_and(ended_by_itself) && scratch.level() >= Level::STOP_BUDGET {
+    if last.is_some_and(ended_by_itself) {
         scratch.edit_task(id, |t| t.missing_since = stop_budget::missing_since(tasks));
     }
 }
@@ -531,9 +531,8 @@ fn start_prepared(
         } else {
             now
         };
-        let released_at = (scratch.level() >= Level::STOP_BUDGET).then_some(now);
         scratch.edit_task(waiting.id, |t| {
-            t.missing_since = t.missing_since.or(released_at);
+            t.missing_since = t.missing_since.or(Some(now));
             (t.desired, t.files_from, t.run_at) = (DesiredState::Running, files_from, run_at)
         });
     }

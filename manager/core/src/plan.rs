@@ -8,7 +8,7 @@ use std::sync::Arc;
 use model::ids::IdSource;
 use model::object::{Key, NodeState, Object, Task};
 use model::task_state::DesiredState;
-use model::{Level, NodeId, ServiceId, TaskId, Timestamp};
+use model::{NodeId, ServiceId, TaskId, Timestamp};
 
 use crate::allocate;
 use crate::nodes::node_health::UnregisteredNodes;
@@ -90,16 +90,7 @@ impl Dirty {
                     self.room = true;
                     self.joined |= joins(change.before.as_ref(), change.after.as_ref());
                 }
-                Key::Network(_) => self.room = true,
-                Key::Cluster => {
-                    self.room = true;
-                    // A service that was too large may fit into the entries of the new level.
-                    if let (Some(Object::Cluster(was)), Some(Object::Cluster(is))) =
-                        (&change.before, &change.after)
-                    {
-                        self.all |= was.level != is.level;
-                    }
-                }
+                Key::Network(_) | Key::Cluster => self.room = true,
                 Key::Volume(_) => {
                     self.room = true;
                     if let Some(Object::Volume(volume)) = &change.after {
@@ -311,13 +302,8 @@ pub fn why_too_large(
     let mut dirty = Dirty::default();
     dirty.add_service(id);
     let plan = plan_within(limits, state, &dirty, &UnregisteredNodes::default(), now, ids);
-    let advice = if state.level() < Level::SHARED_SPECS {
-        "raise the feature level with rswarm swarm update --level newest, so that its tasks share one spec"
-    } else {
-        "give it fewer replicas, ports or volumes"
-    };
     Some(format!(
-        "the service cannot be planned, because its next step has {} bytes and a log entry holds {}: {advice}",
+        "the service cannot be planned, because its next step has {} bytes and a log entry holds {}: give it fewer replicas, ports or volumes",
         plan.too_large.get(&id)?,
         limits.entry
     ))

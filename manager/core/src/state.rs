@@ -15,6 +15,7 @@ mod node_loads;
 mod occasion;
 mod released_addresses;
 mod remembered_vips;
+pub mod replay;
 pub(crate) mod returning_files;
 mod scratch;
 pub(crate) mod stack_history;

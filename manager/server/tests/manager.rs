@@ -275,16 +275,6 @@ async fn a_cluster_of_level_3_keeps_its_services_and_its_level_in_an_upgrade() {
     let daemon = Daemon::start(dir.path()).await;
     let agent = Agent::start(daemon.channel.clone()).await;
     running(&mut daemon.control(), 2).await;
-    let created = daemon
-        .control()
-        .create(config("page"))
-        .await
-        .unwrap()
-        .into_inner();
-    assert!(
-        created.warnings.concat().contains("feature level 3"),
-        "{created:?}"
-    );
     assert_eq!(level(&daemon).await, 3);
     agent.task.abort();
     daemon.stop().await;

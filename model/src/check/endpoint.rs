@@ -5,11 +5,11 @@ use std::net::{IpAddr, Ipv6Addr};
 use ipnet::IpNet;
 
 use super::{Problems, SpecPart, SpecProblem};
+use crate::NetworkId;
 use crate::spec::{
     EndpointMode, Family, HOST_NETWORK, NO_NETWORK, NetworkAttachment, PortSpec, PublishMode, ServiceMode,
     ServiceSpec,
 };
-use crate::{Level, NetworkId};
 
 /// The facts about a network that the addresses of its services depend on.
 #[derive(Debug, Clone, Copy)]
@@ -46,10 +46,10 @@ pub(super) fn number(port: &PortSpec) -> u16 {
 }
 
 /// Whether two services would publish a port on the same nodes: on all nodes, or on each node if both are global.
-pub fn ports_clash(one: (&ServiceSpec, &PortSpec), other: (&ServiceSpec, &PortSpec), level: Level) -> bool {
+pub fn ports_clash(one: (&ServiceSpec, &PortSpec), other: (&ServiceSpec, &PortSpec)) -> bool {
     let everywhere = one.1.mode == PublishMode::Ingress || other.1.mode == PublishMode::Ingress;
     let on_each = one.0.mode == ServiceMode::Global && other.0.mode == ServiceMode::Global;
-    one.1.collides(other.1, level) && (everywhere || on_each)
+    one.1.collides(other.1) && (everywhere || on_each)
 }
 
 /// Checks a service in the network of its nodes, or in no network at all.

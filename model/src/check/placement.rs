@@ -49,11 +49,6 @@ pub(super) fn check(spec: &ServiceSpec, out: &mut Problems<'_>) {
     out.note(SpecPart::Spread, spread(placement));
 }
 
-/// Whether a spread preference names a label in the way that all levels know.
-pub fn is_label(preference: &str) -> bool {
-    preference.starts_with("node.labels.") || preference.starts_with("engine.labels.")
-}
-
 /// Checks that the tasks can be spread as the preferences say.
 fn spread(placement: &Placement) -> Result<(), String> {
     if placement.spread.len() > CONSTRAINTS_MAX {
@@ -61,7 +56,7 @@ fn spread(placement: &Placement) -> Result<(), String> {
             "the service has more than {CONSTRAINTS_MAX} placement preferences, which is the maximum"
         ));
     }
-    for text in placement.spread.iter().filter(|text| !is_label(text)) {
+    for text in &placement.spread {
         if constraint::key(text).is_some_and(|field| field.names_one_node())
             && placement.strategy == PlacementStrategy::Binpack
         {

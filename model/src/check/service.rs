@@ -16,7 +16,7 @@ use crate::spec::{
     parse_amount,
 };
 use crate::units::format_duration;
-use crate::{Bytes, Level, NanoCpus, template};
+use crate::{Bytes, NanoCpus, template};
 
 /// Maximum number of published ports of a service. Telephone and game servers use thousands.
 const PORTS_MAX: usize = 4_096;
@@ -29,7 +29,7 @@ const REQUESTS_MAX: u32 = 1_000_000;
 /// Shortest idle time before a service falls asleep. The leader needs several reports of all nodes to see that it is idle.
 const IDLE_AFTER_MIN: Duration = Duration::from_secs(5);
 /// Maximum growth in one change of a stored spec that is above a limit already, in bytes. It is room for a new image or variable.
-pub const GROWTH_BYTES_MAX: usize = 64 << 10;
+const GROWTH_BYTES_MAX: usize = 64 << 10;
 
 /// Refuses the label by which nodes recognize the connection of a single container to a network. A task with this label
 /// would start no container.
@@ -435,9 +435,7 @@ fn ports(spec: &ServiceSpec, out: &mut Problems<'_>) {
                 ),
             );
         }
-        let twice = ports[..i]
-            .iter()
-            .any(|p| port.published != 0 && p.collides(port, Level::OURS));
+        let twice = ports[..i].iter().any(|p| port.published != 0 && p.collides(port));
         if twice {
             out.add_entry(
                 SpecPart::Ports,

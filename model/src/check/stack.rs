@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use super::endpoint::{fixed_addresses, published};
 use super::{KnownNetwork, Problems, RouteClaims, SpecPart, SpecProblem};
-use crate::Level;
 use crate::spec::{HOST_NETWORK, NetworkSpec, PortSpec, ServiceSpec, StackSpec};
 
 /// Maximum size of the secrets and configs of one deploy, in bytes. An entry of the Raft log holds no more.
@@ -115,7 +114,7 @@ impl<'a> Holders<'a> {
         for port in published(spec).filter(|port| port.published != 0) {
             let holders = self.ports.entry(port.published).or_default();
             let clashes = |other: &&(&ServiceSpec, &PortSpec)| {
-                other.0.name != spec.name && super::ports_clash(**other, (spec, port), Level::OURS)
+                other.0.name != spec.name && super::ports_clash(**other, (spec, port))
             };
             match holders.iter().find(clashes) {
                 Some((holder, _)) => out.add_entry(

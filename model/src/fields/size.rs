@@ -92,8 +92,7 @@ impl<const IS_SECRET: bool> EncodedSize for FileSpec<IS_SECRET> {
             driver,
             generated,
         } = self;
-        // Release 0.6.0 needs a copy of this state as labels.
-        let state = |own: &crate::spec::Generated| 200 + 2 * (own.names.len() + own.inputs.len());
+        let state = |own: &crate::spec::Generated| 200 + own.names.len() + own.inputs.len();
         let small = generated.as_ref().map_or(0, state)
             + name.encoded_size()
             + is_template.encoded_size()

@@ -51,8 +51,8 @@ pub enum RevisionKind {
     WayBack,
 }
 
-/// The course of one revision, from [`Level::DEPLOY_RESULTS`](crate::Level::DEPLOY_RESULTS) on. The managers add the index and the
-/// times when they apply a log entry. Every reader of the stack sees all fields but the author.
+/// The course of one revision. The managers add the index and the times when they apply a log entry. Every reader of the stack sees
+/// all fields but the author.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct DeployRecord {
     /// Number of the revision.

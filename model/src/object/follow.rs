@@ -39,8 +39,7 @@ pub struct Follow {
     pub deployed: String,
     /// Time of that deploy.
     pub deployed_at: Option<Timestamp>,
-    /// The revision whose result that deploy has opened or joined; 0: none, as always below
-    /// [`Level::DEPLOY_RESULTS`](crate::Level::DEPLOY_RESULTS).
+    /// The revision whose result that deploy has opened or joined; 0: none.
     pub revision: u64,
     /// The IDs of the images that were built for that version, by the digests of their inputs.
     pub builds: Labels,

@@ -175,8 +175,8 @@ impl Object {
         matches!(self, Self::Secret(o) if o.is_earlier) || matches!(self, Self::Config(o) if o.is_earlier)
     }
 
-    /// The stack that the object belongs to. From [`Level::OWNERS`](crate::Level::OWNERS) on, an object gets its owner
-    /// when it is created, and keeps it. For an object without a recorded owner, the [`STACK_LABEL`] decides.
+    /// The stack that the object belongs to. An object gets its owner when it is created, and keeps it. For an object
+    /// without a recorded owner, the [`STACK_LABEL`] decides.
     pub fn stack(&self) -> Option<&str> {
         let Heading { owner, labels, .. } = self.heading()?;
         owner.or(labels.get(STACK_LABEL)).map(String::as_str)

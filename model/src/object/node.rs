@@ -267,7 +267,7 @@ pub enum NodeState {
     /// The heartbeats of the node arrive.
     Ready,
     /// The daemon of the node has stopped or is silent, but its containers probably run. They keep their clients, and the
-    /// node gets no new task. Only from [`Level::SILENT_DAEMONS`] on.
+    /// node gets no new task.
     Disconnected,
     /// Three heartbeats of the node in a row are missing, and its host does not answer or its daemon has been away for too
     /// long.

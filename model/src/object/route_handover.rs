@@ -3,7 +3,7 @@
 use crate::spec::{Route, RouteAuth};
 use crate::{SecretId, ServiceId, Timestamp};
 
-/// The replaced content of a `ca` whose route records no version, as at level 6. The proxies trust it until a rollout is complete.
+/// The replaced content of a `ca` whose route records no version. The proxies trust it until a rollout is complete.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct EarlierAuthority {
     /// The earlier version of the secret.
@@ -12,7 +12,7 @@ pub struct EarlierAuthority {
     pub successor: SecretId,
 }
 
-/// A forward login whose new address no task has opened yet. Only from [`crate::Level::READY_ROUTES`] on.
+/// A forward login whose new address no task has opened yet.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LoginMove {
     /// Whether the login is the `auth` of a route, and not one of the `logins`.
@@ -23,7 +23,7 @@ pub struct LoginMove {
     pub url: String,
     /// The last URL whose port was open.
     pub earlier_url: String,
-    /// The service of that URL, which runs on after its removal. Absent below [`crate::Level::KEPT_LOGINS`].
+    /// The service of that URL, which runs on after its removal.
     pub earlier_service: Option<ServiceId>,
     /// The headers that belong to that URL.
     pub earlier_headers: Vec<String>,
@@ -52,7 +52,7 @@ impl LoginMove {
     }
 }
 
-/// A route that a service has taken from another one. Only from [`crate::Level::READY_ROUTES`] on.
+/// A route that a service has taken from another one.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RouteHandover {
     /// The earlier service of the route. It may have been removed.
@@ -62,8 +62,7 @@ pub struct RouteHandover {
     /// Whether `route` is one of the [`super::Service::kept_routes`], which stand in for all new routes of their host. Assignments
     /// carry them in this form. One that 0.6.0 has stored is ignored.
     pub is_whole: bool,
-    /// Whether the proxies leave the new route out, so that the wider route of another stack answers with its own rules. Only from
-    /// [`crate::Level::WIDER_HANDOVERS`] on.
+    /// Whether the proxies leave the new route out, so that the wider route of another stack answers with its own rules.
     pub is_withheld: bool,
     /// Whether the new service has the requests. The proxies still reach the earlier one, so that its requests can end.
     pub is_switched: bool,

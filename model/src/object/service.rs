@@ -33,13 +33,13 @@ pub struct Service {
     /// Number of the spec that the last update repeated without a change; 0: none. Docker's clients see from it that an update had
     /// nothing to do.
     pub repeated_version: u64,
-    /// Who made the current spec, when, and with which command; absent if the spec was written below level 3.
+    /// Who made the current spec, when, and with which command; absent: that is not recorded.
     pub origin: Option<RevisionOrigin>,
     /// Earlier specs of the service, oldest first; see [`Service::push_revision`]. The managers add them when they
     /// apply a log entry, so transactions leave this field empty.
     pub history: Vec<Arc<Revision>>,
-    /// The history has no revision below this number. The leader names it, because sizes differ between releases. 0: the spec was
-    /// written below [`Level::SHARED_SPECS`](crate::Level::SHARED_SPECS).
+    /// The history has no revision below this number. The leader names it, because sizes differ between releases. 0: the leader
+    /// has named none.
     pub oldest_revision: u64,
     /// Progress of the last rollout; absent: the service had no rollout.
     pub update: Option<UpdateStatus>,
@@ -65,7 +65,7 @@ pub struct Service {
     pub shared_ports: Vec<u16>,
     /// The `-t` of the last command that has stopped the service or replaced its tasks.
     pub stop_timeout: Option<StopTimeout>,
-    /// Whether no deploy needs to announce that unhealthy containers keep running. Releases before level 7 replaced them.
+    /// Whether no deploy needs to announce that unhealthy containers keep running. Releases before 0.7 replaced them.
     pub is_health_rule_known: bool,
     /// The routes that the service is taking from other services, each at most once.
     pub route_handovers: Vec<RouteHandover>,
@@ -130,8 +130,8 @@ pub const REVISIONS_BYTES: usize = 256 << 10;
 
 impl Service {
     /// Whether the service keeps its published ports from others. One that sleeps or has no replicas does.
-    pub fn holds_ports(&self, level: crate::Level) -> bool {
-        !self.is_stopped || level < crate::Level::FREED_PORTS
+    pub fn holds_ports(&self) -> bool {
+        !self.is_stopped
     }
 
     /// Whether this is a job of `compose run` whose command has ended.

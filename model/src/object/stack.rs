@@ -20,8 +20,7 @@ pub const REMOVED_STACKS_MAX: usize = 100;
 /// Longest time between the removals of two objects that count as one removal of their stack.
 const REMOVAL_PAUSE_MAX: Duration = Duration::from_secs(10);
 
-/// What the cluster remembers of a stack, from [`Level::PROJECTS`](crate::Level::PROJECTS) on. The services, networks,
-/// secrets and configs of the stack are objects of their own.
+/// What the cluster remembers of a stack. The services, networks, secrets and configs of the stack are objects of their own.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Stack {
     /// Id of the stack. It follows from the name.
@@ -120,7 +119,7 @@ pub enum StackPoint {
 }
 
 impl Stack {
-    /// The result of a revision; `None` if it was made at a level without results.
+    /// The result of a revision; `None` if it was stored without one.
     pub fn result(&self, revision: u64) -> Option<&DeployRecord> {
         self.results.iter().rfind(|record| record.revision == revision)
     }

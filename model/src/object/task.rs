@@ -78,7 +78,7 @@ pub struct Task {
     /// Whether and how the task is lost with its node. It then stays until another task in its slot has started, or is ready if
     /// this one still serves clients. It goes on if the node returns before that.
     pub loss: TaskLoss,
-    /// Whether the task has ever been lost with its node. Only from [`crate::Level::SILENT_DAEMONS`] on.
+    /// Whether the task has ever been lost with its node.
     pub was_lost: bool,
     /// Whether the task replaces one whose health check has passed. Then a check without its program is a failure.
     pub must_pass_check: bool,
@@ -90,7 +90,7 @@ pub struct Task {
     pub stop_grace: Option<Duration>,
 }
 
-/// How a task is lost with its node. Only from [`crate::Level::SILENT_DAEMONS`] on.
+/// How a task is lost with its node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum TaskLoss {
     /// The task is not lost.
@@ -456,9 +456,9 @@ pub struct ContainerStatus {
     /// The only TCP port that the image exposes; absent: it exposes none, or several.
     pub exposed_port: Option<u16>,
     /// Whether each port of the routes has accepted a connection and its handshake. Absent until the task runs or only
-    /// waits for a closed port beside an open one, and below [`crate::Level::READY_ROUTES`].
+    /// waits for a closed port beside an open one.
     pub route_ports: Option<BTreeMap<TaskPort, bool>>,
-    /// What is known about the health check. Unknown below [`crate::Level::READY_ROUTES`].
+    /// What is known about the health check.
     pub check: CheckStanding,
     /// Whether the container got the files of [`Task::files_from`].
     pub has_earlier_files: bool,
@@ -472,10 +472,9 @@ pub struct ContainerStatus {
     pub broken_companion: String,
     /// Names of the independent companions that have ended for good. If any has failed, the first is `broken_companion`.
     pub ended_companions: Vec<String>,
-    /// Names of the independent companions whose programs have never started. Empty below [`crate::Level::UNSTARTED_COMPANIONS`].
+    /// Names of the independent companions whose programs have never started.
     pub unstarted_companions: Vec<String>,
-    /// The ports on which the task has listened. Absent until the task runs, in the host's network, and below
-    /// [`crate::Level::LISTENING`].
+    /// The ports on which the task has listened. Absent until the task runs, and in the host's network.
     pub listening: Option<Box<Listening>>,
 }
 

@@ -200,7 +200,7 @@ pub struct RestoreSource {
     pub volume: String,
     /// The ID by which the node opens the contents. For a backup it is restic's, because several can have one ID in the history.
     pub id: String,
-    /// The ID of a backup in `volume history`. Empty for other contents, and below [`crate::Level::LISTED_RESTORES`].
+    /// The ID of a backup in `volume history`. Empty for other contents.
     pub listed_id: String,
     /// The place of the backup; absent: the contents are on the disk of the target.
     pub backup: Option<BackupSpec>,

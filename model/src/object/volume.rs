@@ -15,8 +15,7 @@ pub struct Volume {
     pub meta: Meta,
     /// Name of the volume, with its templates filled in.
     pub name: String,
-    /// The owner, from which all rights follow. It is absent below [`Level::VOLUME_OWNERS`](crate::Level::VOLUME_OWNERS),
-    /// and in an older record until the managers learn it.
+    /// The owner, from which all rights follow. A record that was stored without one lacks it until the managers learn it.
     pub owner: Option<VolumeOwner>,
     /// Whether an administrator has chosen the owner, so that the labels of the folders do not count.
     pub is_reassigned: bool,

@@ -17,7 +17,7 @@ pub struct Generated {
     pub restore: Option<RestoreMark>,
     /// Whether messages leave out the labels that repeat this state for clusters below level 7.
     pub omits_labels: bool,
-    /// Whether only the salts of hashes are random, and the values give their passwords. Only from [`crate::Level::GIVEN_HASHES`] on.
+    /// Whether only the salts of hashes are random, and the values give their passwords.
     pub is_given: bool,
 }
 

@@ -4,8 +4,6 @@ use std::time::Duration;
 
 use super::{Dependency, DependencyCondition, RestartCondition, RestartPolicy, StackSpec, TaskSpec};
 
-/// Restarts of a failing service whose end another one awaits, as releases before level 7 make them.
-const AWAITED_RESTARTS: u64 = 2;
 /// Time limit of the pre_stop hooks of a Compose container. Compose itself has none.
 const STOP_HOOKS_MAX: Duration = Duration::from_mins(10);
 
@@ -81,45 +79,5 @@ impl StackSpec {
     /// Whether this is a Compose project without manifests or charts.
     pub fn is_plain_project(&self) -> bool {
         self.reading == super::Reading::Compose && self.release.is_none()
-    }
-
-    /// Gives Compose services without a restart policy their stored one, or on-failure, and returns a warning. This is for a cluster below
-    /// [`crate::Level::UNWRITTEN_RESTART`]: an older agent stops unhealthy containers, which then need a restart.
-    pub fn keep_restarts<'a>(
-        &mut self,
-        stored: impl Fn(&str) -> Option<&'a TaskSpec>,
-    ) -> Option<&'static str> {
-        let dependencies = self.services.iter().flat_map(|spec| &spec.task.depends_on);
-        let ends = dependencies.filter(|d| d.condition == DependencyCondition::Completed);
-        let awaited = Vec::from_iter(ends.map(|d| d.service.clone()));
-        let mut has_changed = false;
-        for spec in self
-            .services
-            .iter_mut()
-            .filter(|spec| spec.task.life() == Life::Compose)
-        {
-            let old = stored(&spec.name);
-            let before = spec.task.clone();
-            if spec.task.restart == RestartPolicy::UNWRITTEN {
-                let on_failure = RestartPolicy {
-                    condition: RestartCondition::OnFailure,
-                    max_attempts: if awaited.contains(&spec.name) {
-                        AWAITED_RESTARTS
-                    } else {
-                        0
-                    },
-                    ..RestartPolicy::default()
-                };
-                spec.task.restart = old.map_or(on_failure, |old| old.restart.clone());
-            }
-            for own in &mut spec.task.companions {
-                let was = old.and_then(|old| old.companions.iter().find(|was| was.name == own.name));
-                if own.own_restart == Some(RestartCondition::None) {
-                    own.own_restart = was.and_then(|was| was.own_restart).or(own.own_restart);
-                }
-            }
-            has_changed |= spec.task != before;
-        }
-        has_changed.then_some("services without a restart policy are still restarted, because the feature level is below 7: to end that, run `rswarm swarm update --level newest`, and deploy again")
     }
 }

@@ -6,7 +6,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use ipnet::IpNet;
 
 use super::Labels;
-use crate::{InvalidValue, Level, NetworkId};
+use crate::{InvalidValue, NetworkId};
 
 /// A version of the Internet Protocol, to which an address or subnet belongs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -267,10 +267,10 @@ impl PortSpec {
         (self.protocol, self.published) == (other.protocol, other.published)
     }
 
-    /// Whether one node cannot publish both ports in a cluster of this level.
-    pub fn collides(&self, other: &Self, level: Level) -> bool {
+    /// Whether one node cannot publish both ports.
+    pub fn collides(&self, other: &Self) -> bool {
         let are_apart = || (self.own_address().zip(other.own_address())).is_some_and(|(a, b)| a != b);
-        self.has_number_of(other) && !(level >= Level::PORT_ADDRESSES && are_apart())
+        self.has_number_of(other) && !are_apart()
     }
 
     /// Whether only one task on a node can use this port: a host port with a fixed number.

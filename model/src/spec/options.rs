@@ -174,7 +174,7 @@ impl ContainerOptions {
             .collect()
     }
 
-    /// Copies the settings that come from Kubernetes. Neither Docker nor builds below level 6 know them.
+    /// Copies the settings that come from Kubernetes. Docker does not know them.
     pub const fn copy_settings_of_pods(&mut self, from: &Self) {
         self.expand_variables = from.expand_variables;
         self.fs_group = from.fs_group;

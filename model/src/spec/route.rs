@@ -134,28 +134,6 @@ impl ServiceSpec {
         !self.routes.is_empty() || self.labels.contains_key(ROUTE_HOST_LABEL)
     }
 
-    /// The first setting of the service that needs [`Level::ROUTES`](crate::Level::ROUTES).
-    pub fn setting_of_routes(&self) -> Option<&'static str> {
-        let rule = self.autoscale.as_ref();
-        let settings = [
-            (self.has_routes(), "routes"),
-            (self.allow_from.is_some(), "allow_from"),
-            (self.update.canary_weight.is_some(), "canary_weight"),
-            (self.update.judges_canaries, "canary_judge"),
-            (
-                rule.is_some_and(|rule| rule.requests.is_some()),
-                "autoscale.requests",
-            ),
-            (
-                rule.is_some_and(|rule| rule.idle_after.is_some()),
-                "autoscale.idle_after",
-            ),
-        ];
-        settings
-            .into_iter()
-            .find_map(|(is_set, name)| is_set.then_some(name))
-    }
-
     /// All routes of the service: [`ServiceSpec::routes`], and then those of its labels.
     pub fn effective_routes(&self) -> Cow<'_, [Route]> {
         let Some(hosts) = self.labels.get(ROUTE_HOST_LABEL) else {

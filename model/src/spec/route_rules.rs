@@ -42,6 +42,37 @@ pub struct RouteRules {
 }
 
 impl RouteRules {
+    /// The keys of the rules that are set, as stack files name them.
+    pub fn keys(&self) -> impl Iterator<Item = &'static str> + use<> {
+        let Self {
+            request_headers,
+            response_headers,
+            hsts,
+            cors,
+            compress,
+            error_pages,
+            maintenance,
+            rate_limit,
+            max_body,
+            raw_path,
+            add_prefix,
+        } = self;
+        let keys = [
+            (!request_headers.is_empty(), "headers.request"),
+            (!response_headers.is_empty(), "headers.response"),
+            (hsts.is_some(), "hsts"),
+            (cors.is_some(), "cors"),
+            (*compress, "compress"),
+            (!error_pages.is_empty(), "error_pages"),
+            (maintenance.is_some(), "maintenance"),
+            (rate_limit.is_some(), "rate_limit"),
+            (max_body.is_some(), "max_body"),
+            (*raw_path, "raw_path"),
+            (!add_prefix.is_empty(), "add_prefix"),
+        ];
+        keys.into_iter().filter_map(|(is_set, key)| is_set.then_some(key))
+    }
+
     /// The value of `Strict-Transport-Security` that the rules set, by either key.
     pub fn hsts_value(&self) -> Option<String> {
         let written = self
@@ -176,7 +207,7 @@ pub struct TaskTls {
     pub server_name: String,
     /// Name of the secret with the trusted authorities, as PEM; empty: the public authorities.
     pub ca_secret: String,
-    /// The version of that secret, which the managers record from [`crate::Level::AUTHORITY_VERSIONS`] on; absent: the present one.
+    /// The version of that secret, which the managers record; absent: the present one.
     pub ca_version: Option<crate::SecretId>,
     /// Whether any certificate is accepted.
     pub insecure_skip_verify: bool,

@@ -30,8 +30,7 @@ pub struct ServiceSpec {
     pub rollback: UpdateConfig,
     /// How clients reach the service: by its name and its published ports.
     pub endpoint: EndpointSpec,
-    /// The TCP ports of the key `expose`, for which updates without a health check wait. Empty below
-    /// [`crate::Level::LISTENING`]. A change restarts no task.
+    /// The TCP ports of the key `expose`, for which updates without a health check wait. A change restarts no task.
     pub exposed_ports: Vec<u16>,
     /// The schedule of a job; absent: the job runs once when it is created, and again when its task spec changes.
     pub schedule: Option<Schedule>,
@@ -56,7 +55,7 @@ pub struct ServiceSpec {
     /// Whether a forced update resolves the name of the image again: a client of Docker has sent the name without a digest, or the
     /// file has the pull policy `always`.
     pub renews_image: bool,
-    /// What a client of Docker has left out of its request. Empty below [`crate::Level::DOCKER_MODEL`].
+    /// What a client of Docker has left out of its request.
     pub unsent: UnsentParts,
 }
 
@@ -146,15 +145,6 @@ impl ServiceSpec {
     /// Whether the cluster removes this job after its end.
     pub fn is_removed_at_end(&self) -> bool {
         self.one_off_of().is_some() && self.labels.contains_key(ONE_OFF_REMOVE_LABEL)
-    }
-
-    /// Writes the unused rollout settings of a job as the builds of `level` do, because earlier releases refuse any other form.
-    pub fn write_job_for(&mut self, level: crate::Level) {
-        for config in [&mut self.update, &mut self.rollback] {
-            if self.mode.is_job() && config.is_default() {
-                config.monitor = (level < crate::Level::UNSET_MONITOR).then_some(super::MONITOR);
-            }
-        }
     }
 
     /// Whether a task that leaves its node must end before its replacement starts on another node. Two tasks could

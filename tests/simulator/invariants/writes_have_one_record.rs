@@ -1,7 +1,6 @@
 //! Each request of a user that takes effect has exactly one audit record, which names the changed services. Other entries have none (I58).
 
 use manager_core::audit::records_in;
-use model::Level;
 use model::object::Object;
 
 use super::Seen;
@@ -9,7 +8,7 @@ use crate::sim::log::Source;
 
 pub(super) fn check(seen: &Seen<'_>) -> Result<(), String> {
     let records: Vec<_> = records_in(&seen.entry.txn).collect();
-    let is_audited = seen.source == Source::Admit && seen.before.level() >= Level::ACCESS;
+    let is_audited = seen.source == Source::Admit;
     if records.len() != usize::from(is_audited) {
         let (count, source) = (records.len(), seen.source);
         return Err(format!("an entry from {source:?} has {count} audit records"));

@@ -227,7 +227,6 @@ impl Cluster {
         let request = admit::ClusterRequest {
             availability: Availability::Drain,
             heartbeat: self.heartbeat,
-            // All nodes have this build, so every feature is allowed.
             description: NodeDescription {
                 level: Level::OURS,
                 ..NodeDescription::default()

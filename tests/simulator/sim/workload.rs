@@ -339,7 +339,7 @@ impl Cluster {
             give_to_companions(&mut spec.task);
         }
         // One name in six has the life of Compose.
-        spec.task.available_at_start = number == 5 && self.state.level() >= model::Level::STOPPED;
+        spec.task.available_at_start = number == 5;
         let waits = !spec.task.depends_on.is_empty();
         let kind = match (spec.mode.is_job(), spec.schedule.is_some()) {
             (false, _) if waits => "dependents created",
@@ -458,7 +458,7 @@ impl Cluster {
                     condition,
                     optional: self.rng.percent(30),
                     // Derived from the ID, so that the seeds keep their random numbers.
-                    restart: other.id.0 % 2 == 0 && self.state.level() >= model::Level::PROJECTS,
+                    restart: other.id.0 % 2 == 0,
                 });
             }
         }

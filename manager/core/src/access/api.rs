@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
+use model::check;
 use model::object::{Access, AccessEntry, ApiSettings, Key, Meta, Object};
 use model::spec::{PortSpec, Protocol};
-use model::{Level, check};
 
-use crate::admit::{Admitted, Refusal, RefusalKind, level};
+use crate::admit::{Admitted, Refusal, RefusalKind};
 use crate::network::routes::covers;
 use crate::state::{API_ID, Scratch, State};
 
@@ -45,7 +45,7 @@ fn check_host(state: &State, host: &str) -> Result<(), Refusal> {
 /// Opens, moves or closes the port for users. An absent setting stays as it is, and an empty host closes the port.
 ///
 /// # Errors
-/// [`Refusal`] if a setting is not valid, a route has the host name, or the level of the cluster is too low.
+/// [`Refusal`] if a setting is not valid, or a route has the host name.
 pub fn update_api(state: &State, host: Option<&str>, port: Option<u32>) -> Result<Admitted, Refusal> {
     let old = state.api();
     let host = host.map(|host| host.strip_suffix('.').unwrap_or(host).to_ascii_lowercase());
@@ -60,7 +60,6 @@ pub fn update_api(state: &State, host: Option<&str>, port: Option<u32>) -> Resul
     } else if host.is_empty() {
         scratch.delete(Key::Access(API_ID));
     } else {
-        level::require(state, Level::ACCESS, "the port for users", "not open it")?;
         check_host(state, &host)?;
         let port = port.unwrap_or(old.map_or(ApiSettings::PORT, |old| old.port).into());
         let port = (u16::try_from(port).ok().filter(|port| *port != 0))

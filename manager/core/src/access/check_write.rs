@@ -101,8 +101,7 @@ fn check_taken_ports(
     // Only the first route of the cluster, or a setting, gives the proxies further ports.
     let is_setting = |change: &Change| matches!(change.key, Key::Cluster | Key::Node(_));
     if (after.has_routes() && !before.has_routes()) || changes.iter().any(is_setting) {
-        let conflicts =
-            routes::new_port_conflicts(before, after, &|service| !service.holds_ports(after.level()));
+        let conflicts = routes::new_port_conflicts(before, after, &|service| !service.holds_ports());
         taken.extend(
             conflicts
                 .into_keys()

@@ -6,7 +6,7 @@ use model::spec::{
     ConfigSpec, Dependency, FileTarget, Labels, Mount, MountKind, NetworkSpec, Route, STACK_LABEL, SecretRef,
     SecretSpec, ServiceSpec, StackSpec,
 };
-use model::{Level, SecretId, Timestamp};
+use model::{SecretId, Timestamp};
 
 use super::policy_update::{ALLOWANCES_MAX, POLICIES_MAX};
 use super::{PolicyChanges, check_entry, confine, confine_stack, decide_as, update_policy};
@@ -225,7 +225,6 @@ fn with_bind() -> Sim {
 #[test]
 fn only_a_user_who_may_change_a_stopped_service_takes_its_port() {
     let mut sim = Sim::new(2);
-    sim.write_at(Level::OURS);
     let [blog, shop] = ["blog", "shop"].map(|name| {
         let mut own = stack(name);
         own.services[0].endpoint.ports.push(model::spec::PortSpec {
@@ -302,16 +301,15 @@ fn an_ordinary_stack_runs_on_workers_and_its_second_deploy_changes_nothing() {
     assert_eq!(service_named(&sim.state, "shop_web").unwrap().spec_version, 1);
     assert!(!sim.stored_spec("blog_web").is_confined);
 
-    // An older leader knows only the constraint. Its removal would replace the tasks.
-    let mut old = Sim::new(2);
-    for level in [Level::new(6), Level::OURS] {
-        old.write_at(level);
-        assert_eq!(old.deploy_as("deploy:shop", &stack("shop")), "");
-        assert_eq!(
-            old.stored_spec("shop_web").task.placement.constraints,
-            ["node.role==worker"]
-        );
-    }
+    // The removal of a stored constraint would replace the tasks.
+    let (mut old, mut constrained) = (Sim::new(2), stack("shop"));
+    constrained.services[0].task.placement.constraints = vec!["node.role==worker".into()];
+    assert_eq!(old.deploy_as("admin", &constrained), "");
+    assert_eq!(old.deploy_as("deploy:shop", &stack("shop")), "");
+    assert_eq!(
+        old.stored_spec("shop_web").task.placement.constraints,
+        ["node.role==worker"]
+    );
 }
 
 #[test]
@@ -714,8 +712,6 @@ fn a_wrong_exception_changes_nothing() {
         refused(&sim, "shop", vec![S::Managers.with("")], Vec::new()),
         "2000 policies",
     );
-    sim.write_at(Level::FIRST_RELEASE);
-    says(refused(&sim, "s1", Vec::new(), Vec::new()), "E_LEVEL");
 }
 
 #[test]
@@ -748,7 +744,6 @@ fn a_stack_returns_to_its_private_image_that_another_stack_runs() {
 #[test]
 fn restrictions_stay_while_the_files_do_and_only_an_administrator_names_a_trusted_folder() {
     let mut sim = cluster();
-    sim.write_at(Level::SOURCE_RIGHTS);
     for (grant, text, version, is_restricted, is_trusted) in [
         ("deploy:shop", "first", 1, true, false),
         ("admin", "first", 1, true, true),

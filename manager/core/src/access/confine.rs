@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use model::Level;
 use model::access::{Rights, Role};
 use model::object::NodeRole;
 use model::policy::{PolicySetting, VOLUME_OWNER_LABEL};
@@ -148,9 +147,8 @@ pub fn confine_stack(state: &State, rights: &Rights, stack: &mut StackSpec) -> R
         }
     }
     if let Some(source) = stack.source.as_mut().map(Arc::make_mut) {
-        let is_stored = state.level() >= Level::SOURCE_RIGHTS;
-        source.is_confined = is_stored && (has_policy || was_confined);
-        source.trusted_owner = source.trusted_owner.filter(|_| is_stored && rights.is_admin());
+        source.is_confined = has_policy || was_confined;
+        source.trusted_owner = source.trusted_owner.filter(|_| rights.is_admin());
     }
     Ok(warnings)
 }
@@ -184,7 +182,7 @@ fn name_owners(around: &Neighbourhood<'_>, spec: &mut ServiceSpec, only_of: Opti
 /// Adds what keeps the tasks off managers. With `only_of`, it does so only if this spec has it.
 fn keep_off_managers(around: &Neighbourhood<'_>, spec: &mut ServiceSpec, only_of: Option<&ServiceSpec>) {
     let (state, stack) = (around.state, around.stack);
-    // A service keeps the constraint of a lower level, because its removal would replace the tasks.
+    // A stored service may have the constraint in place of the mark. It stays, because its removal would replace the tasks.
     let has_constraint = service_named(state, &spec.name).is_some_and(|old| {
         !old.spec.is_confined
             && old
@@ -195,7 +193,7 @@ fn keep_off_managers(around: &Neighbourhood<'_>, spec: &mut ServiceSpec, only_of
                 .iter()
                 .any(|own| own == OFF_MANAGERS)
     });
-    if state.level() >= Level::CONFINED_SERVICES && !has_constraint {
+    if !has_constraint {
         spec.is_confined = only_of.is_none_or(|old| old.is_confined);
         return;
     }

@@ -119,13 +119,7 @@ fn held_outside(state: &State, service: &Service) -> Option<String> {
     let routes = spec.effective_routes();
     let mut others = (state.services()).filter(|other| stack_of_service(other) != stack_of_service(service));
     others.find_map(|other| {
-        let is_published = |port: &&PortSpec| {
-            other
-                .endpoint
-                .ports
-                .iter()
-                .any(|p| p.collides(port, state.level()))
-        };
+        let is_published = |port: &&PortSpec| other.endpoint.ports.iter().any(|p| p.collides(port));
         let port = spec.endpoint.ports.iter().find(is_published);
         let held = other.spec.effective_routes();
         let login = spec

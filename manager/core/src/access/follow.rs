@@ -12,6 +12,7 @@ mod tests;
 use std::sync::Arc;
 use std::time::Duration;
 
+use model::AccessId;
 use model::access::{Rights, Role};
 use model::audit::Actor;
 use model::object::{
@@ -21,12 +22,11 @@ use model::object::{
 use model::policy::PolicySetting;
 use model::spec::{ImageRef, check_name};
 use model::standing::{ServiceFault, ServiceStanding};
-use model::{AccessId, Level};
 
 use super::lasting;
 use super::policy::{allows, is_confined};
 use super::visible::Sight;
-use crate::admit::{Admitted, Refusal, RefusalKind, level};
+use crate::admit::{Admitted, Refusal, RefusalKind};
 use crate::orchestrate::is_paused_by_failure;
 use crate::state::deploy_records::goes_back;
 use crate::state::{AGE_SEED_ID, Kind, State, follow_id, stack_of_service};
@@ -110,7 +110,6 @@ pub fn all(state: &State) -> Vec<Follow> {
 /// # Errors
 /// [`Refusal`] if there is none.
 pub fn find(sight: Sight<'_>, is_service: bool, name: &str) -> Result<Follow, Refusal> {
-    level::has(sight.state, Level::FOLLOW, "stacks and services that follow")?;
     let found = current(sight.state, is_service, name).filter(|f| sight.sees_stack(f.stack.as_deref()));
     found.ok_or_else(|| {
         let kind = if is_service { "service" } else { "stack" };
@@ -339,12 +338,6 @@ pub fn follow_stack(sight: Sight<'_>, mut wanted: Follow) -> Result<Admitted, Re
     let (state, name) = (sight.state, wanted.name.clone());
     sight.require(Role::Deploy, Some(&name))?;
     check_name("stack", &name)?;
-    level::require(
-        state,
-        Level::FOLLOW,
-        &format!("stack {name}: following a repository"),
-        "not read its record",
-    )?;
     let no = |why: &str| Refusal::invalid(format!("stack {name} cannot follow this repository: {why}"));
     let repository = wanted
         .repository
@@ -358,21 +351,6 @@ pub fn follow_stack(sight: Sight<'_>, mut wanted: Follow) -> Result<Admitted, Re
         return Err(Refusal::invalid(format!(
             "stack {name} was not changed: its branches would get your rights, and --build needs those of an administrator: ask one to run this command, or end the builds with --unset build"
         )));
-    }
-    if !repository.reach.is_empty() {
-        level::require(state, Level::REACH, &format!("stack {name}: --reach"), "lose it")?;
-    }
-    if repository.is_atomic {
-        level::require(
-            state,
-            Level::DEPLOY_RESULTS,
-            &format!("stack {name}: --atomic"),
-            "lose it",
-        )?;
-    }
-    if repository.has_swarm_dialect {
-        let what = format!("stack {name}: --dialect swarm");
-        level::require(state, Level::FOLLOWED_DIALECT, &what, "lose it")?;
     }
     secret(sight, &name, &repository.secret)?;
     secret(sight, &name, &repository.webhook_secret)?;
@@ -505,11 +483,7 @@ fn pause_notice(follow: &Follow) -> String {
 }
 
 /// Stores the secret from which the age identities of all stacks are derived, unless the cluster has one.
-///
-/// # Errors
-/// [`Refusal`] below [`Level::FOLLOW`].
-pub fn keep_age_seed(state: &State, random: &Confidential) -> Result<Admitted, Refusal> {
-    level::require(state, Level::FOLLOW, "the key for encrypted files", "not read it")?;
+pub fn keep_age_seed(state: &State, random: &Confidential) -> Admitted {
     let mut admitted = Admitted::default();
     if state.age_seed().is_none() {
         write(
@@ -519,5 +493,5 @@ pub fn keep_age_seed(state: &State, random: &Confidential) -> Result<Admitted, R
             Some(AccessEntry::AgeSeed(random.clone())),
         );
     }
-    Ok(admitted)
+    admitted
 }

@@ -99,16 +99,6 @@ fn a_deploy_that_only_scales_replaces_no_task() {
 }
 
 #[test]
-fn a_demand_needs_its_level() {
-    let mut sim = Sim::new(1);
-    sim.write_at(Level::new(7));
-    says(
-        update_policy(&sim.state, &demand(true)).unwrap_err().to_string(),
-        "E_LEVEL",
-    );
-}
-
-#[test]
 fn an_older_client_does_not_remove_the_namespace() {
     let (mut sim, mut shop) = (cluster(), stack("shop"));
     shop.services[0].task.own_users = true;

@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use model::Level;
 use model::object::{Kind, Object};
 use model::policy::{Allowance, NO_STACK, Policy, PolicySetting as S};
 use model::quota::{OTHER_STACKS, Quota, QuotaResource};
@@ -13,7 +12,7 @@ use super::neighbours::{Neighbourhood, owner_of};
 use super::policy::{allows, bind, gives_root, spelled};
 use super::verdict::PolicyVerdict;
 use super::{own_users, quotas, violations};
-use crate::admit::{Admitted, Refusal, RefusalKind, level};
+use crate::admit::{Admitted, Refusal, RefusalKind};
 use crate::stacks::store_policy;
 use crate::state::{Scratch, State, stack_of_service};
 
@@ -43,10 +42,8 @@ pub struct PolicyChanges {
     pub demands_own_users: Option<bool>,
 }
 
-fn changed_quota(state: &State, mut quota: Quota, changes: &PolicyChanges) -> Result<Quota, Refusal> {
+fn changed_quota(mut quota: Quota, changes: &PolicyChanges) -> Result<Quota, Refusal> {
     for (flag, value) in &changes.quota {
-        let what = format!("the quota of stack {}", changes.stack);
-        level::require(state, Level::QUOTAS, &what, "lose it")?;
         let resource = QuotaResource::named(flag).ok_or_else(|| {
             let flag = format!("{flag:.64}");
             Refusal::invalid(format!(
@@ -127,12 +124,6 @@ pub fn update_policy(state: &State, changes: &PolicyChanges) -> Result<Admitted,
     if stack != NO_STACK && !is_shared_quota {
         check_name("stack", stack)?;
     }
-    level::require(
-        state,
-        Level::ACCESS,
-        &format!("the policy of stack {stack}"),
-        "lose it",
-    )?;
     if let Some(parent) = state.parent_of(Some(stack)) {
         return Err(Refusal::invalid(format!(
             "stack {stack} has the policy and the quota of its parent: run the command for {parent}"
@@ -156,14 +147,6 @@ pub fn update_policy(state: &State, changes: &PolicyChanges) -> Result<Admitted,
         added.extend(refused_now(state, stack).0.into_keys());
     }
     for (setting, value) in added {
-        if setting == S::MetadataAddress {
-            level::require(
-                state,
-                Level::METADATA_GRANTS,
-                "--metadata-address",
-                "keep the address closed",
-            )?;
-        }
         if matches!(setting, S::Priority | S::Tasks | S::Objects) {
             allowed.retain(|known| known.setting != setting.flag());
         }
@@ -173,7 +156,7 @@ pub fn update_policy(state: &State, changes: &PolicyChanges) -> Result<Admitted,
         stack: stack.to_owned(),
         is_enforced: changes.is_enforced.unwrap_or(old.is_enforced),
         allowed: Vec::from_iter(allowed),
-        quota: changed_quota(state, old.quota.clone(), changes)?,
+        quota: changed_quota(old.quota.clone(), changes)?,
         demands_own_users: changes.demands_own_users.unwrap_or(old.demands_own_users),
         ..Policy::default()
     };
@@ -186,7 +169,6 @@ pub fn update_policy(state: &State, changes: &PolicyChanges) -> Result<Admitted,
     }
     let mut warnings = dangers(&old, &policy);
     if changes.demands_own_users == Some(true) {
-        level::require(state, Level::OWN_USERS, "--userns auto", "ignore it")?;
         warnings.extend(own_users::warnings(state, stack).into_iter().take(WARNINGS_MAX));
     }
     if !changes.quota.is_empty() {

@@ -1,10 +1,10 @@
 //! What counts for a quota, and what a stack above its quota can still do.
 
+use model::Bytes;
 use model::object::Object;
 use model::policy::PolicySetting;
 use model::quota::QuotaResource;
 use model::spec::{Autoscale, Mount, MountKind, ServiceMode, ServiceSpec, StackSpec, UpdateOrder};
-use model::{Bytes, Level};
 
 use super::check_write_tests::{pairs, says, stack, volume};
 use super::{PolicyChanges, update_policy};
@@ -253,8 +253,6 @@ fn only_a_valid_request_for_the_quota_changes_it() {
     };
     says(refusal(&sim, "memory", "-1"), "such as 8g");
     says(refusal(&sim, "gpu", "1"), "no resource");
-    sim.write_at(Level::ACCESS);
-    says(refusal(&sim, "tasks", "1"), "E_LEVEL");
 }
 
 #[test]

@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use model::audit::Actor;
 use model::object::{Token, TokenDigest, TokenKind};
-use model::{AccessId, Level, Timestamp};
+use model::{AccessId, Timestamp};
 
 use super::lasting::needed_tokens;
 use super::tokens::{
     LIFETIME, TokenOrder, issue, lifetime_of, newest_secrets, ordered_token, put, referenced, root_token,
 };
-use crate::admit::{Admitted, Refusal, level};
+use crate::admit::{Admitted, Refusal};
 use crate::state::{Scratch, State};
 
 /// Longest time for which an earlier secret still works. Lists show only the newest one.
@@ -100,19 +100,13 @@ fn consequences(state: &State, name: &str, earlier: &BTreeSet<AccessId>, now: Ti
 /// that of the new record.
 ///
 /// # Errors
-/// [`Refusal`] if the level is too low, the reference means no token from `token create`, a time is wrong, or the caller would lose access at once.
+/// [`Refusal`] if the reference means no token from `token create`, a time is wrong, or the caller would lose access at once.
 pub fn rotate_token(
     state: &State,
     wanted: &TokenRotation,
     digest: TokenDigest,
     now: Timestamp,
 ) -> Result<Admitted, Refusal> {
-    level::require(
-        state,
-        Level::TOKEN_ROTATION,
-        "the rotation of a token",
-        "revoke only one of its secrets",
-    )?;
     let new = Token {
         digest,
         ..successor(state, wanted, now)?

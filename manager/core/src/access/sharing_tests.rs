@@ -297,19 +297,8 @@ fn a_token_uses_a_foreign_login_by_an_exception_and_never_defines_it_anew() {
 }
 
 #[test]
-fn older_clusters_and_clients_lose_no_login() {
+fn older_clients_lose_no_login() {
     let (mut sim, older) = (Sim::new(1), Level::new(5));
-    sim.write_at(older);
-    deploy(&mut sim, routed("blog", "a.test"));
-    for newer in [
-        routed("shop", "a.test/x"),
-        taking(routed("shop", "a.test")),
-        defining("shop", basic("shop_key")),
-        using("shop"),
-    ] {
-        assert!(sim.deploy_as("admin", &newer).contains("E_LEVEL"));
-    }
-    let mut sim = Sim::new(1);
     deploy(&mut sim, defining("blog", basic("blog_key")));
     deploy(&mut sim, using("shop"));
     for name in ["blog", "shop"] {

@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use model::access::{Grant, Rights};
 use model::object::{Access, AccessEntry, Key, Meta, Object, Token, TokenDigest, TokenKind};
-use model::{AccessId, Level, Timestamp};
+use model::{AccessId, Timestamp};
 
 use super::lasting::{endings, needed_tokens};
 use super::rights::{ANCESTORS_MAX, find, living, rights};
-use crate::admit::{Admitted, Refusal, RefusalKind, level};
+use crate::admit::{Admitted, Refusal, RefusalKind};
 use crate::state::{Scratch, State};
 
 const HOUR: Duration = Duration::from_secs(3600);
@@ -326,7 +326,6 @@ pub(super) fn issue(
     spared: &BTreeSet<AccessId>,
     now: Timestamp,
 ) -> Result<Admitted, Refusal> {
-    level::require(&scratch, Level::ACCESS, "tokens", "not check them")?;
     if token.kind == TokenKind::Invitation && scratch.api().is_none() {
         let message = "an invitation is a link to the port for users: first open it with `rswarm swarm update --api-host HOST`";
         return Err(Refusal::new(RefusalKind::InUse, message));
@@ -357,7 +356,7 @@ pub(super) fn issue(
 /// Stores a token, and removes some that have ended. The only key of the result is that of the token.
 ///
 /// # Errors
-/// [`Refusal`] if the level of the cluster is too low, the name is taken, the parent has ended, or there are too many tokens.
+/// [`Refusal`] if the name is taken, the parent has ended, or there are too many tokens.
 pub fn issue_token(state: &State, token: Token, now: Timestamp) -> Result<Admitted, Refusal> {
     issue(Scratch::new(state), token, &BTreeSet::new(), now)
 }

@@ -7,7 +7,7 @@ use model::object::{
     TokenDigest, TokenKind,
 };
 use model::spec::{PortSpec, Protocol, PublishMode, Route, ServiceSpec};
-use model::{AccessId, Level, NodeId, Timestamp};
+use model::{AccessId, NodeId, Timestamp};
 
 use super::tokens::{INVITED_LIFETIME, PER_HOLDER_MAX, TOKENS_MAX};
 use super::*;
@@ -365,18 +365,12 @@ fn the_api_host_is_one_name_that_no_route_has() {
 }
 
 #[test]
-fn an_older_level_gets_no_record() {
-    let mut sim = Sim::new(1);
+fn an_invitation_needs_the_port_for_users() {
+    let sim = Sim::new(1);
     assert_says(
         issue_token(&sim.state, token(1, "ann", TokenKind::Invitation), NOW),
         "--api-host",
     );
-    sim.write_at(Level::new(Level::ACCESS.number() - 1));
-    assert_says(
-        issue_token(&sim.state, token(1, "ci", TokenKind::Created), NOW),
-        "E_LEVEL",
-    );
-    assert_says(update_api(&sim.state, Some("a.test"), None), "E_LEVEL");
 }
 
 #[test]
@@ -513,12 +507,6 @@ fn a_rotation_takes_only_a_created_token_and_locks_nobody_out() {
         (order.reference, order.lifetime, order.by.token) = (reference.into(), DAY * days, Some(id(caller)));
         assert_says(rotate_token(&sim.state, &order, digest(4), NOW), wanted);
     }
-    let mut older = Sim::new(1);
-    older.write_at(Level::new(Level::TOKEN_ROTATION.number() - 1));
-    assert_says(
-        rotate_token(&older.state, &rotation(&older, HOUR), digest(4), NOW),
-        "E_LEVEL",
-    );
 }
 
 #[test]

@@ -7,14 +7,14 @@ mod sweep;
 
 use std::time::Duration;
 
+use model::Timestamp;
 use model::access::Role;
 use model::object::{CHILDREN_DEFAULT, Object, Transient, TransientLife};
-use model::{Level, Timestamp};
 use sha2::{Digest, Sha256};
 
 use super::neighbours::{former_specs, owner_of};
 use super::visible::Sight;
-use crate::admit::{Admitted, Refusal, RefusalKind, level};
+use crate::admit::{Admitted, Refusal, RefusalKind};
 use crate::state::volumes::maker::{exists, has_prefix};
 use crate::state::{Kind, State, stack_of_service};
 use crate::txn::Action;
@@ -251,12 +251,6 @@ pub fn claim(
 ) -> Result<Admitted, Refusal> {
     let state = sight.state;
     sight.require(Role::Deploy, parent.or(Some(name)))?;
-    level::require(
-        state,
-        Level::TRANSIENT_STACKS,
-        &format!("stack {name:.80}: --expires"),
-        "not read its record",
-    )?;
     let no = |why: &str| Refusal::invalid(format!("stack {name:.80} cannot expire: {why}"));
     if after < Duration::from_secs(1) || after > LIFE_MAX {
         return Err(no("--expires must be between 1s and 8760h"));

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use model::Level;
 use model::access::{Rights, Role};
 use model::audit::Actor;
 use model::compose_names::CONTAINER_NAME_LABEL;
@@ -174,9 +173,6 @@ fn only_a_free_name_can_expire_and_only_a_deploy_that_knows_it_gets_in() {
     );
     says(sim.deploy_as("admin", &files("pre")), "is the parent");
     says(sim.deploy_as("admin", &files("pre-a_db")), "not available");
-    sim.write_at(Level::new(7));
-    says(claims(&mut sim, "admin", "new", None), "E_LEVEL");
-    says(follows(&mut sim, "new", "*"), "E_LEVEL");
 }
 
 #[test]

@@ -47,10 +47,20 @@ fn recorded(sim: &Sim, name: &str) -> Option<String> {
         .map(ToString::to_string)
 }
 
+/// Gives the state the form of level 5, whose volumes have no owners.
+fn store_without_owners(sim: &mut Sim) {
+    sim.write_at(Level::new(5));
+    sim.reopen(|mut object| {
+        if let model::object::Object::Volume(volume) = &mut object {
+            std::sync::Arc::make_mut(volume).owner = None;
+        }
+        Some(object)
+    });
+}
+
 #[test]
 fn a_volume_belongs_to_the_stack_that_made_it_before_and_after_the_level_rises() {
     let mut sim = Sim::new(2);
-    sim.write_at(Level::COPIES);
     for node in [1, 2] {
         sim.describes(node, |about| about.level = Level::OURS);
     }
@@ -69,6 +79,7 @@ fn a_volume_belongs_to_the_stack_that_made_it_before_and_after_the_level_rises()
         assert_eq!(sim.deploy_as("admin", &with(stack, mount.clone())), "");
     }
     sim.run(10);
+    store_without_owners(&mut sim);
     for is_raised in [false, true] {
         for (stack, _, name, owner) in &rows {
             assert_eq!(recorded(&sim, name).as_deref(), is_raised.then_some(*owner));
@@ -151,7 +162,6 @@ fn only_its_owner_removes_a_volume_and_sees_the_removal() {
 #[test]
 fn a_higher_level_gives_no_stack_an_unused_volume_that_another_one_may_have_made() {
     let mut sim = Sim::new(1);
-    sim.write_at(Level::COPIES);
     sim.describes(1, |about| about.level = Level::OURS);
     for name in ["shop_db_data", "shop_log_{{.Task.Slot}}"] {
         assert_eq!(sim.deploy_as("admin", &with("shop", volume(name))), "");
@@ -166,6 +176,7 @@ fn a_higher_level_gives_no_stack_an_unused_volume_that_another_one_may_have_made
         sim.reports(1, name, VolumeContent::Files);
         sim.admit(admit::rehome_volume(&sim.state, name, Some("n1")));
     }
+    store_without_owners(&mut sim);
     let changes = ClusterChanges {
         level: Some(Level::VOLUME_OWNERS),
         ..ClusterChanges::default()

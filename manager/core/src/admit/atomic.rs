@@ -8,18 +8,18 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use model::Timestamp;
 use model::audit::Actor;
 use model::ids::IdSource;
 use model::object::{
     DeployRecord, DeployResult, Key, Object, ObjectKind, RevisionKind, Secret, Service, Stack, StackRevision,
 };
 use model::spec::{StackSpec, Starts};
-use model::{Level, Timestamp};
 
 use self::staying::{ObjectName, StackParting, name_of};
 use super::stack::StackUpdate;
 use super::stack_rollback::{has_content_of, restore_service};
-use super::{Admitted, Refusal, RefusalKind, claim_sizes, generated_secrets, level, planner, releases};
+use super::{Admitted, Refusal, RefusalKind, claim_sizes, generated_secrets, planner, releases};
 use crate::deploys::of_service;
 use crate::network::routes::{guards, service_named};
 use crate::stacks::{self, StackObjects, way_back};
@@ -27,17 +27,13 @@ use crate::state::{Kind, Scratch, State};
 use crate::txn::Action;
 
 /// Makes the deploy that `admitted` opens or joins atomic.
-///
-/// # Errors
-/// [`Refusal`] below [`Level::DEPLOY_RESULTS`].
 pub fn arm(
     state: &State,
     mut admitted: Admitted,
     author: &Actor,
     time_limit: Option<Duration>,
     now: Timestamp,
-) -> Result<Admitted, Refusal> {
-    level::require(state, Level::DEPLOY_RESULTS, "--atomic", "ignore it")?;
+) -> Admitted {
     reopen_joined(state, &mut admitted, now);
     for action in &mut admitted.txn.actions {
         if let Action::Put(Object::Stack(stack)) = action
@@ -53,7 +49,7 @@ pub fn arm(
             (record.is_atomic, record.may_go_back, record.time_limit) = (true, true, time_limit);
         }
     }
-    Ok(admitted.authored(author))
+    admitted.authored(author)
 }
 
 /// Adds the result of the deploy that a retry joins to its transaction. The leader judges it anew.

@@ -1,11 +1,10 @@
 //! Decides about the settings of the cluster for a load balancer.
 
 use ipnet::IpNet;
-use model::Level;
 use model::object::{Object, ObjectKind, Secret, SignedChain};
 use model::spec::{BalancerSettings, IngressSettings};
 
-use super::{Refusal, RefusalKind, level};
+use super::{Refusal, RefusalKind};
 use crate::network::routes::{Lack, secret_named};
 use crate::state::{Scratch, State};
 use crate::txn::{Action, Txn};
@@ -42,12 +41,6 @@ impl BalancerChanges {
 
 /// Checks new settings, which `after` has.
 pub(super) fn check(after: &State, settings: &BalancerSettings) -> Result<(), Refusal> {
-    level::require(
-        after,
-        Level::BALANCERS,
-        "the settings for load balancers",
-        "ignore them",
-    )?;
     if settings.proxy_protocol.len() > SENDERS_MAX {
         return Err(Refusal::invalid(format!(
             "more than {SENDERS_MAX} subnets for the PROXY protocol are too many: name larger subnets"

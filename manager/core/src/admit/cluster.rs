@@ -157,8 +157,7 @@ pub fn update_cluster(
         }
         if let Some(key) = &changes.unlock_key {
             let former = std::mem::replace(&mut cluster.security.unlock_key, key.clone());
-            // An older manager would lose the former keys.
-            if !former.is_empty() && state.level() >= Level::FIRST_RELEASE {
+            if !former.is_empty() {
                 let kept = &mut cluster.security.former_unlock_keys;
                 kept.insert(0, former);
                 kept.truncate(Security::FORMER_KEYS_MAX);
@@ -169,9 +168,6 @@ pub fn update_cluster(
             cluster.level = level;
         }
         if let Some(wait) = changes.problem_wait {
-            if cluster.level < Level::PROBLEMS {
-                level::has(state, Level::PROBLEMS, "waiting times of problems")?;
-            }
             cluster.problem_wait = Some(wait).filter(|wait| !wait.is_zero());
         }
         if let Some(subnets) = &changes.trusted_proxies {
@@ -257,13 +253,9 @@ pub(super) fn put_cluster(scratch: &mut Scratch, cluster: Cluster) {
 
 /// The port that a new cluster stores for its plain networks; `None` for the default one.
 fn data_path_port(request: &ClusterRequest) -> Result<Option<u16>, Refusal> {
-    let (asked, level) = (request.data_path_port, request.description.level);
+    let asked = request.data_path_port;
     match u16::try_from(asked) {
         Ok(0 | Cluster::VXLAN_PORT) => Ok(None),
-        Ok(_) if level < Level::DATA_PATH_PORT => Err(Refusal::invalid(format!(
-            "E_LEVEL: a data path port needs feature level {}, but this host uses level {level}: leave the port out",
-            Level::DATA_PATH_PORT
-        ))),
         Ok(port) if DATA_PATH_PORTS.contains(&port) && port != Cluster::WIREGUARD_PORT => Ok(Some(port)),
         Ok(_) | Err(_) => Err(Refusal::invalid(format!(
             "the data path port {asked} is not valid: choose one from {} to {}, but not {}, which encrypted networks use",

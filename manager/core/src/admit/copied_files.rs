@@ -14,7 +14,7 @@ use model::spec::{
     STACK_LABEL, SecretRef, SecretSpec, ServiceSpec, StackOrigin, StackSource, StackSpec, UNLOADED_LABEL,
     is_copied_file,
 };
-use model::{ConfigId, Level, SecretId, Timestamp};
+use model::{ConfigId, SecretId, Timestamp};
 
 use super::switch::{Switch, SwitchedServices, decide};
 use super::{Admitted, Refusal, owner, secrets_and_configs, validate};
@@ -162,7 +162,7 @@ fn compare<'a>(state: &'a State, service: &'a Service, project: &'a StackSpec) -
             |file| Some(&*state.config(file.id)?.spec),
         );
         for (at, file) in deployed {
-            // Clients of level 6 do not record the path of `file:`. Only unchanged compose files prove it.
+            // A stored file may lack the path of `file:`. Only unchanged compose files prove it.
             let unrecorded = on_disk.get(&at).and_then(|(_, content)| content.path());
             let unrecorded = unrecorded.map(|path| if has_same_texts { path } else { file.1.parts().1 });
             if let Some(path) = file.1.path().or(unrecorded) {
@@ -314,18 +314,16 @@ pub(super) fn keep_in_running(state: &State, spec: &mut ServiceSpec, now: Timest
     }
 }
 
-/// The parts of a deploy that [`record_paths`] needs; absent: the level or the dialect has no such paths.
-pub(super) fn sent_files(state: &State, stack: &StackSpec) -> Option<StackSpec> {
-    (state.level() >= Level::NAMED_COPIES && stack.reading == model::spec::Reading::Compose).then(|| {
-        StackSpec {
-            namespace: stack.namespace.clone(),
-            source: stack.source.clone(),
-            changes_origin: stack.changes_origin,
-            services: stack.services.clone(),
-            secrets: stack.secrets.clone(),
-            configs: stack.configs.clone(),
-            ..StackSpec::default()
-        }
+/// The parts of a deploy that [`record_paths`] needs; absent: the dialect has no such paths.
+pub(super) fn sent_files(stack: &StackSpec) -> Option<StackSpec> {
+    (stack.reading == model::spec::Reading::Compose).then(|| StackSpec {
+        namespace: stack.namespace.clone(),
+        source: stack.source.clone(),
+        changes_origin: stack.changes_origin,
+        services: stack.services.clone(),
+        secrets: stack.secrets.clone(),
+        configs: stack.configs.clone(),
+        ..StackSpec::default()
     })
 }
 
@@ -833,7 +831,6 @@ mod tests {
             ("v1", "other", false),
         ] {
             let (mut sim, mut edited) = (Sim::new(2), project("/st", image, source, "a=3 c=4"));
-            sim.write_at(Level::STOPPED);
             deploy(&mut sim, project("/st", "v1", "conf", "a=1 b=2"));
             let first = sim.running()[0].id;
             edited.starts.get_or_insert_default().stops_changed = true;
@@ -857,7 +854,6 @@ mod tests {
             (Switch::Start, "/st", "a=3 b=2", "12", false),
         ] {
             let (mut sim, names) = (Sim::new(2), ["web".to_owned()]);
-            sim.write_at(Level::NAMED_COPIES);
             deploy(&mut sim, on_node("/st", "v1", "a=1 b=2", Some(0)));
             let made = crate::admit::switch::switch_services(&sim.state, &names, switch, sim.now);
             sim.admit(made);
@@ -877,7 +873,6 @@ mod tests {
     #[test]
     fn a_deploy_that_only_starts_a_failed_version_keeps_the_target_of_a_rollback() {
         let mut sim = Sim::new(2);
-        sim.write_at(Level::NAMED_COPIES);
         deploy(&mut sim, on_node("/st", "v1", "a=1", Some(0)));
         let mut broken = on_node("/st", "broken", "a=1", Some(0));
         broken.services[0].task.restart.condition = model::spec::RestartCondition::None;
@@ -924,7 +919,6 @@ mod tests {
             (None, None, "/st", "v1", None),
         ] {
             let mut sim = Sim::new(2);
-            sim.write_at(Level::NAMED_COPIES);
             deploy(&mut sim, on_node("/st", "v1", "a=1", first));
             let task = sim.running()[0].id;
             deploy(&mut sim, on_node(folder, image, "a=1", second));
@@ -978,7 +972,6 @@ mod tests {
             (1, "", true, "12", "a=1 b=2", true),
         ] {
             let mut sim = Sim::new(2);
-            sim.write_at(Level::NAMED_COPIES);
             deploy(&mut sim, on_node("/st", "v1", "a=1 b=2", Some(0)));
             let seen = |sim: &Sim| (sim.running()[0].id, sim.state.stack("st").unwrap().history.len());
             let first = seen(&sim);
@@ -1000,7 +993,6 @@ mod tests {
     fn only_a_deploy_of_its_file_ends_a_replaced_value() {
         for role in [Role::Admin, Role::Deploy] {
             let (mut sim, sent) = (Sim::new(2), |files: &str| on_node("/st", "v1", files, Some(0)));
-            sim.write_at(Level::REPLACED_FILES);
             deploy(&mut sim, sent("a=1 b=2"));
             let request = crate::admit::FileReplacement {
                 kind: Kind::Config,
@@ -1047,7 +1039,6 @@ mod tests {
         let (mut sim, mut sent) = (Sim::new(2), on_node("/st", "v1", "a=1", Some(0)));
         sent.services[0].mode = model::spec::ServiceMode::GlobalJob;
         sent.services[0].task.restart.condition = model::spec::RestartCondition::OnFailure;
-        sim.write_at(Level::REPLACED_FILES);
         deploy(&mut sim, sent.clone());
         let request = crate::admit::FileReplacement {
             kind: Kind::Config,
@@ -1087,7 +1078,6 @@ mod tests {
 
     fn edited_by_exec() -> Sim {
         let mut sim = Sim::new(2);
-        sim.write_at(Level::NAMED_COPIES);
         deploy(&mut sim, on_node("/st", "v1", "a=1 b=2", Some(0)));
         assert!(store(&mut sim, model::NodeId(1), "a=1 b=3", false));
         sim
@@ -1133,7 +1123,6 @@ mod tests {
             ("a=3 b=2", true, "v2", false, "32"),
         ] {
             let mut sim = Sim::new(2);
-            sim.write_at(Level::NAMED_COPIES);
             deploy(&mut sim, on_node("/st", "v1", "a=1 b=2", Some(0)));
             assert!(store(&mut sim, model::NodeId(1), files, is_signalled));
             deploy(&mut sim, on_node("/st", image, files, Some(0)));
@@ -1165,7 +1154,6 @@ mod tests {
     fn only_updates_of_an_administrator_keep_the_paths() {
         for (role, wanted) in [(Role::Admin, [Some(1), Some(0)]), (Role::Deploy, [None, None])] {
             let mut sim = Sim::new(2);
-            sim.write_at(Level::NAMED_COPIES);
             deploy(&mut sim, on_node("/st", "v1", "a=1", Some(0)));
             update(&mut sim, role, |own| own.image = "v2".into());
             let first = renewal(&sim);
@@ -1180,7 +1168,6 @@ mod tests {
     #[test]
     fn a_deploy_names_the_new_copies_that_no_node_renews() {
         let mut sim = Sim::new(2);
-        sim.write_at(Level::NAMED_COPIES);
         for row @ (image, files, owner, is_told) in [
             ("v1", "a=1", None, true),
             ("v2", "a=1", None, false),
@@ -1203,7 +1190,6 @@ mod tests {
     #[test]
     fn a_copied_folder_is_told_once_and_a_restart_holds_nothing() {
         let mut sim = Sim::new(2);
-        sim.write_at(Level::NAMED_COPIES);
         for (files, is_told) in [("a=1", true), ("a=2", false)] {
             let stack = on_node("/st", "v1", files, Some(0));
             let made = deploy_stack(&sim.state, stack, false, sim.now, &mut sim.ids);
@@ -1236,7 +1222,6 @@ mod tests {
         ] {
             let (mut sim, mut first) = (Sim::new(2), project("/st", "v1", source, "a=1 b=1"));
             first.source = on_node("/st", "v1", "", owner).source;
-            sim.write_at(Level::NAMED_COPIES);
             deploy(&mut sim, first);
             deploy(&mut sim, on_node("/st", image, files, Some(0)));
             let now = sim.now;
@@ -1341,7 +1326,6 @@ mod tests {
             (vec![Restart], grown, "12", true, "too large"),
         ] {
             let (mut sim, mut said) = (Sim::new(2), String::new());
-            sim.write_at(Level::STOPPED);
             let made = deploy_stack(
                 &sim.state,
                 project("/st", "v1", "conf", "a=1 b=2"),

@@ -6,7 +6,7 @@ use std::collections::btree_map::Entry;
 
 use model::object::Key;
 use model::spec::{Life, RUNS_AT_INSTALL, RUNS_LABEL, StackSpec};
-use model::{Level, ServiceId, Timestamp};
+use model::{ServiceId, Timestamp};
 
 use super::{Refusal, RefusalKind, job};
 use crate::orchestrate::dependencies::holds;
@@ -134,7 +134,7 @@ pub(super) fn restart_dependents(
             } else {
                 revision::begin(scratch, id, spec, now);
             }
-            if service.spec.task.life() == Life::Compose && scratch.level() >= Level::STOPPED {
+            if service.spec.task.life() == Life::Compose {
                 scratch.edit_service(id, |s| s.restart_version = Some(s.spec_version));
             }
             let cause = format!("restart after {name}");

@@ -1,6 +1,6 @@
 //! Divides an upgrade in two, as Helm does: its hooks run beside the old objects, and only their success changes the others.
 //!
-//! Each phase has the whole request, so the guards judge all of it before a hook runs. Older clients send the phases themselves.
+//! Each phase has the whole request, so the guards judge all of it before a hook runs.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use model::Timestamp;
 use model::object::{Key, Object, RevisionKind};
-use model::{Level, Timestamp};
 
 use crate::state::{State, deploy_records, stack_of_service};
 use crate::txn::{Action, Txn};
@@ -37,7 +37,7 @@ pub fn version_of_same_spec(state: &State, reference: &str, read: u64) -> Option
 /// Marks the revisions of a signed transaction as part of the deploy `id`. Each continues the last revision of its stack, if the same
 /// user has made that in the same deploy. A deploy changes no object twice.
 pub fn join_docker_deploy(state: &State, txn: &mut Txn, id: u64, now: Timestamp) {
-    if state.level() < Level::DOCKER_DEPLOYS || id == 0 {
+    if id == 0 {
         return;
     }
     for action in &mut txn.actions {

@@ -20,7 +20,7 @@ pub const HEARTBEAT_LIMIT: Duration = Duration::from_secs(2);
 /// One start of a daemon on one host.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DaemonRun {
-    /// A random number for each start; 0: an earlier release, whose starts look alike.
+    /// A random number for each start.
     pub run: u64,
     /// The advertised address. It differs also for a copy that was made with the memory of its host.
     pub address: String,
@@ -29,7 +29,7 @@ pub struct DaemonRun {
 impl DaemonRun {
     /// Whether this is the daemon that has registered last. Then the tasks of the node are its own, also at a new address.
     pub fn continues(&self, last_run: Option<u64>) -> bool {
-        self.run != 0 && last_run == Some(self.run)
+        last_run == Some(self.run)
     }
 }
 
@@ -38,7 +38,7 @@ impl DaemonRun {
 pub enum AddressAnswer {
     /// The address is unreachable, or the host there lacks the key of the node.
     Nobody,
-    /// A host answers, but no daemon says who it is: the daemon may be stopped, hang, or be of an earlier release.
+    /// A host answers, but no daemon says who it is: the daemon may be stopped, or hang.
     Mute,
     /// This daemon has the key of the node.
     Daemon(DaemonRun),
@@ -63,7 +63,7 @@ pub fn is_suspect(node: &Node, newcomer: &DaemonRun, open_run: Option<u64>) -> b
 
 /// Whether the heartbeats of the connected session can decide what `answer` has left open.
 pub fn needs_heartbeats(newcomer: &DaemonRun, open_run: Option<u64>, answer: &AddressAnswer) -> bool {
-    !matches!(answer, AddressAnswer::Daemon(_)) && open_run.is_some_and(|run| run == 0 || run != newcomer.run)
+    !matches!(answer, AddressAnswer::Daemon(_)) && open_run.is_some_and(|run| run != newcomer.run)
 }
 
 /// Whether a living daemon with this `period` of heartbeats always sends one within [`HEARTBEAT_LIMIT`].
@@ -111,8 +111,6 @@ pub fn judge(
     left: LeftBehind,
 ) -> Claim {
     let is_up = node.status.state != NodeState::Down;
-    // A daemon of an earlier release is mute itself, and may still listen at its former address.
-    let may_be_another = newcomer.run != 0 && left != LeftBehind::Nothing;
     match answer {
         AddressAnswer::Daemon(found) if found == newcomer => Claim::Granted,
         AddressAnswer::Daemon(_) => Claim::Refused,
@@ -120,7 +118,7 @@ pub fn judge(
         AddressAnswer::Nobody | AddressAnswer::Mute if heartbeats.map_or(is_up, |count| count > 0) => {
             Claim::Doubtful
         }
-        AddressAnswer::Mute if may_be_another && is_up => Claim::Doubtful,
+        AddressAnswer::Mute if left != LeftBehind::Nothing && is_up => Claim::Doubtful,
         // The original may be cut off, and the newcomer would start its tasks a second time.
         AddressAnswer::Nobody | AddressAnswer::Mute if left == LeftBehind::Leases => Claim::Doubtful,
         AddressAnswer::Nobody | AddressAnswer::Mute => Claim::Granted,
@@ -149,12 +147,7 @@ mod tests {
 
     #[test]
     fn only_a_known_run_continues() {
-        for (run, last_run, continues) in [
-            (7, Some(7), true),
-            (7, Some(8), false),
-            (7, None, false),
-            (0, Some(0), false),
-        ] {
+        for (run, last_run, continues) in [(7, Some(7), true), (7, Some(8), false), (7, None, false)] {
             assert_eq!(at("b", run).continues(last_run), continues, "{run} {last_run:?}");
         }
     }
@@ -170,7 +163,6 @@ mod tests {
         for (name, newcomer, open_run, wanted) in [
             ("a restart, or a new leader", at("a", 2), None, false),
             ("a broken connection", at("a", 1), Some(1), false),
-            ("an earlier release", at("a", 0), Some(0), false),
             ("another daemon is connected", at("a", 2), Some(1), true),
             ("another address", at("b", 1), None, true),
         ] {
@@ -209,7 +201,7 @@ mod tests {
                 Refused,
             ),
             ("behind a firewall", ready, at("b", 2), Nobody, 2, Refused),
-            ("of an earlier release", ready, at("b", 0), Mute, 2, Refused),
+            ("of a daemon that is mute", ready, at("b", 2), Mute, 2, Refused),
             ("of a daemon that hangs", ready, at("b", 2), Mute, 0, Doubtful),
             ("which is given up", down, at("b", 2), Mute, 0, Granted),
             ("a late heartbeat", ready, at("a", 2), Nobody, 1, Doubtful),
@@ -223,7 +215,6 @@ mod tests {
                 0,
                 Granted,
             ),
-            ("that of an earlier release", ready, at("b", 0), Mute, 0, Granted),
         ] {
             let found = judge(
                 &node(state),
@@ -272,6 +263,5 @@ mod tests {
         assert!(!needs_heartbeats(&at("b", 1), Some(1), &Nobody));
         assert!(!needs_heartbeats(&at("b", 2), None, &Nobody));
         assert!(needs_heartbeats(&at("b", 2), Some(1), &Nobody));
-        assert!(needs_heartbeats(&at("b", 0), Some(0), &Mute));
     }
 }

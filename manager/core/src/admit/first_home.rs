@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use model::Level;
 use model::constraint::all_hold;
 use model::object::{Node, Object, Volume};
 use model::spec::{DeclaredService, VolumeScope};
@@ -13,9 +12,6 @@ use crate::state::{Kind, Scratch, State, volumes};
 
 /// Records the homes that the `declared` services of a project demand.
 pub(super) fn choose(scratch: &mut Scratch, declared: &[DeclaredService]) {
-    if scratch.level() < Level::HOMES {
-        return;
-    }
     let mut seen = BTreeSet::new();
     for later in declared.iter().filter(|service| !service.constraints.is_empty()) {
         if scratch.named(Kind::Service, &later.name).is_some() || !seen.insert(&later.name) {
@@ -74,7 +70,7 @@ fn new_volumes(state: &State, group: &[&DeclaredService]) -> Option<Vec<Volume>>
     let home = fit.iter().min_by_key(|node| state.tasks_of_node(node.id).count());
     let home = home.filter(|_| !unfit.is_empty())?.id;
     let record = |name: &String| Volume {
-        owner: volumes::owner::to_record(state, name, None),
+        owner: Some(volumes::owner::to_record(state, name, None)),
         home: Some(home),
         made_by: users
             .iter()

@@ -7,11 +7,11 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use ipnet::IpNet;
+use model::NodeId;
 use model::object::{Cluster, Key, Object};
 use model::spec::{FloatingTrial, check_name};
-use model::{Level, NodeId};
 
-use super::{Admitted, Refusal, level};
+use super::{Admitted, Refusal};
 use crate::network::floating::{is_suitable, obstacle};
 use crate::state::{Scratch, State};
 
@@ -45,7 +45,6 @@ pub(super) fn change(
     if address.is_none() && driver.is_none() {
         return Ok(crate::network::floating::loss_warning(state, &after));
     }
-    level::require(&after, Level::FLOATING, "the floating address", "lose it")?;
     let settings = &mut cluster.ingress;
     settings.floating_trial = None;
     if let (Some(present), Some(new)) = (old.floating_address, settings.floating_address)

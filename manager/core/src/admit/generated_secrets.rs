@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use model::SecretId;
 use model::object::{ObjectKind, Secret, Service};
 use model::spec::SecretWish::{Ask, Keep, Rehash, Renew, Replace, Retain};
 use model::spec::{
     Generated, Mount, MountKind, RestoreStage, STACK_LABEL, SecretSpec, ServiceSpec, StackSpec,
     words_of_secret,
 };
-use model::{Level, SecretId};
 use sha2::{Digest, Sha256};
 
 use super::Refusal;
@@ -158,8 +158,7 @@ pub(super) fn keep_secrets(state: &State, stack: &mut StackSpec) -> Result<Vec<S
             new.push(spec.name.clone());
         }
         (own.has_outside_data, own.restore) = (is_outside || was.has_outside_data, None);
-        own.omits_labels = state.level() >= Level::RELEASES;
-        own.is_given &= state.level() >= Level::GIVEN_HASHES;
+        own.omits_labels = true;
         spec.generated = Some(own);
     }
     if let Some(why) = told(&with_removed_users, REMOVED_USERS).or_else(|| told(&outdated, OUTDATED)) {

@@ -1,12 +1,12 @@
 //! Tells the users of a Compose project of an earlier release that its unhealthy containers are no longer replaced.
 
+use model::ServiceId;
 use model::object::{CheckStanding, Service};
 use model::spec::{Healthcheck, Life};
-use model::{Level, ServiceId};
 
 use crate::state::{Scratch, State};
 
-/// The warning for the `deployed` services. Each gets it once, or with each deploy until the level can store that.
+/// The warning for the `deployed` services. Each gets it once.
 pub(super) fn announce(before: &State, scratch: &mut Scratch, deployed: &[ServiceId]) -> Option<String> {
     let mut names = Vec::new();
     for &id in deployed {
@@ -21,9 +21,7 @@ pub(super) fn announce(before: &State, scratch: &mut Scratch, deployed: &[Servic
             Some(_) => continue,
             None => {}
         }
-        if before.level() >= Level::HEALTH_NOTICE {
-            scratch.edit_service(id, |s| s.is_health_rule_known = true);
-        }
+        scratch.edit_service(id, |s| s.is_health_rule_known = true);
     }
     (!names.is_empty()).then(|| format!(
         "unhealthy containers of {} are no longer replaced, as in Compose: `rswarm status` reports them, and `rswarm compose restart` restarts them",

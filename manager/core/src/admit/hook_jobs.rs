@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use model::Timestamp;
 use model::job::RunState;
 use model::object::{Object, ObjectKind, Service, SourceRole, Stack};
 use model::spec::{
     CompanionRole, RUNS_AT_INSTALL, RUNS_AT_UPGRADE, RUNS_LABEL, ServiceMode, ServiceSpec, StackSpec,
 };
-use model::{Level, Timestamp};
 
 use super::Refusal;
 use crate::network::routes::service_named;
@@ -57,11 +57,7 @@ pub(super) fn choose(state: &State, scratch: &mut Scratch, stack: &mut StackSpec
 
 /// Lets no hook wait for a workload that may never get ready before it: one without replicas, or one whose init container may await the hook.
 pub(super) fn avoid_deadlocks(state: &State, stack: &mut StackSpec) {
-    let Some(release) = stack
-        .release
-        .as_ref()
-        .filter(|_| state.level() >= Level::DEPLOY_STEPS)
-    else {
+    let Some(release) = &stack.release else {
         return;
     };
     let is_late = |spec: &&ServiceSpec| {

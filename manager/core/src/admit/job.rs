@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
+use model::Timestamp;
 use model::job::{JobStatus, RunState};
 use model::object::{Endpoint, Key, Service};
 use model::spec::{Concurrency, RUNS_ACTIVE_MAX, Reading, ServiceSpec, StackSpec};
-use model::{Level, Timestamp};
 
 use super::{Admitted, Refusal, RefusalKind};
 use crate::network::routes::service_named;
@@ -69,10 +69,8 @@ pub(super) fn change(
     let mut status = service.job.clone().unwrap_or_default();
     if spec.schedule != service.spec.schedule {
         status.next_at = job::next_of(scratch, &spec, now).map_err(|e| at(&spec, &e))?;
-        if scratch.level() >= Level::FIRED_TIMES {
-            // One of the two clocks may be ahead.
-            status.reset_fired(scratch.calendar_offset().calendar(now).min(now));
-        }
+        // One of the two clocks may be ahead.
+        status.reset_fired(scratch.calendar_offset().calendar(now).min(now));
     }
     // If the schedule is removed before it ever fired, the job starts like a new one without a schedule.
     let never = status.runs.is_empty();

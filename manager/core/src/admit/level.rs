@@ -1,19 +1,13 @@
-//! Compares levels (format versions), so that old and new builds can work in one cluster: refuses features that the
-//! cluster's level does not have, and nodes that do not know the level.
+//! Compares levels (format versions), so that old and new builds can work in one cluster: refuses nodes that do not
+//! know the level of the cluster.
 
 use std::sync::Arc;
 
-use model::check::GROWTH_BYTES_MAX;
-use model::fields::EncodedSize;
-use model::level_needs::{self, LevelNeed};
-use model::object::{Node, Object, TunnelKey};
-use model::spec::{ServiceMode, ServiceSpec};
+use model::object::{Node, TunnelKey};
 use model::{Level, NodeId};
 
 use super::{Refusal, RefusalKind};
-pub(crate) use crate::decision::require_level as require;
 use crate::state::State;
-use crate::txn::{Action, Txn};
 
 /// Maximum number of node names in the text of a refusal.
 const NAMED_MAX: usize = 5;
@@ -49,98 +43,6 @@ pub fn has(state: &State, level: Level, subject: &str) -> Result<(), Refusal> {
          rswarm swarm update --level newest"
     );
     Err(Refusal::new(RefusalKind::InUse, message))
-}
-
-/// Refuses a number of replicas whose copies of the spec would flood the log and the snapshots. If those of the `stored` spec do so
-/// already, only growth is refused.
-///
-/// # Errors
-/// As for [`require`].
-pub(super) fn check_copies(
-    state: &State,
-    spec: &ServiceSpec,
-    stored: Option<&ServiceSpec>,
-) -> Result<(), Refusal> {
-    /// Maximum size of the specs in the tasks of a service, in bytes. A list of its tasks is at most this large.
-    const COPIES_MAX: usize = 200 << 20;
-    if state.level() >= Level::SHARED_SPECS {
-        return Ok(());
-    }
-    let measure = |spec: &ServiceSpec| {
-        let replicas = match spec.mode {
-            ServiceMode::Replicated { replicas } => {
-                replicas.max(spec.autoscale.as_ref().map_or(0, |rule| rule.max)) as usize
-            }
-            ServiceMode::ReplicatedJob { completions, .. } => completions as usize,
-            ServiceMode::Global | ServiceMode::GlobalJob => state.node_count(),
-        };
-        (replicas, spec.encoded_size())
-    };
-    let (replicas, bytes) = measure(spec);
-    let (old_replicas, old_bytes) = stored.map_or((0, 0), measure);
-    let (total, old_total) = (
-        bytes.saturating_mul(replicas),
-        old_bytes.saturating_mul(old_replicas),
-    );
-    let is_small_change = replicas <= old_replicas && bytes <= old_bytes + GROWTH_BYTES_MAX;
-    if total <= COPIES_MAX.max(old_total) || (old_total > COPIES_MAX && is_small_change) {
-        return Ok(());
-    }
-    let what = format!(
-        "service {}: {replicas} replicas with a spec of {bytes} bytes",
-        spec.name
-    );
-    require(
-        state,
-        Level::SHARED_SPECS,
-        &what,
-        "store the spec again for each task",
-    )
-}
-
-/// Refuses the first of the settings of `object` that the level of the cluster does not have.
-///
-/// # Errors
-/// As for [`require`].
-pub(super) fn require_all(
-    state: &State,
-    object: &str,
-    needs: impl IntoIterator<Item = LevelNeed>,
-) -> Result<(), Refusal> {
-    needs.into_iter().try_for_each(|need| {
-        require(
-            state,
-            need.level,
-            &format!("{object}: {}", need.setting),
-            need.older_hosts_would,
-        )
-    })
-}
-
-/// Refuses the settings of a service that hosts with an older build would ignore or apply wrongly.
-pub(super) fn check_service(state: &State, spec: &ServiceSpec) -> Result<(), Refusal> {
-    require_all(
-        state,
-        &format!("service {}", spec.name),
-        level_needs::of_service(spec),
-    )
-}
-
-/// The warning for a transaction that writes a spec in a cluster below [`Level::FIRST_RELEASE`]. Settings up to that level are
-/// not checked, and an older build loses them.
-pub fn warning_below_first_release(state: &State, txn: &Txn) -> Option<String> {
-    let writes_spec = |action: &Action| {
-        matches!(
-            action,
-            Action::Put(Object::Service(_) | Object::Network(_) | Object::Secret(_) | Object::Config(_))
-        )
-    };
-    (state.level() < Level::FIRST_RELEASE && txn.actions.iter().any(writes_spec)).then(|| {
-        format!(
-            "the cluster has feature level {}, and a node of that level loses newer settings (it ignores no-new-privileges, and mounts an empty folder for a volume with options): upgrade all nodes, and run `rswarm swarm update --level newest`",
-            state.level()
-        )
-    })
 }
 
 /// Whether the state may store the tunnel key of a node. Two nodes must never have the same key.
@@ -234,8 +136,9 @@ mod tests {
     use super::*;
     use crate::admit::{ClusterChanges, update_cluster};
     use crate::orchestrate::tests::{Sim, node};
-    use crate::txn::Entry;
+    use crate::txn::{Entry, Txn};
     use model::Timestamp;
+    use model::object::Object;
 
     /// A cluster at the level `written`, with nodes that know the given levels.
     fn cluster(written: u32, known: &[u32]) -> State {
@@ -297,54 +200,6 @@ mod tests {
                 (Err(got), Err(part)) => assert!(got.contains(part), "{got}"),
                 _ => panic!("{written} {known:?} {wanted:?}: {got:?}"),
             }
-        }
-    }
-
-    #[test]
-    fn only_a_cluster_below_level_4_warns_of_a_new_spec() {
-        for (level, warns) in [(3, true), (4, false)] {
-            let mut sim = Sim::new(1);
-            sim.write_at(Level::new(level));
-            sim.create(crate::orchestrate::tests::spec("a", 1));
-            let spec = crate::orchestrate::tests::spec("b", 1);
-            let admitted = crate::admit::update_service(&sim.state, "web", None, spec, sim.now).unwrap();
-            assert_eq!(
-                warning_below_first_release(&sim.state, &admitted.txn).is_some(),
-                warns,
-                "level {level}"
-            );
-            assert_eq!(warning_below_first_release(&sim.state, &Txn::default()), None);
-        }
-    }
-
-    #[test]
-    fn the_fields_of_projects_need_their_level() {
-        let restarts = |s: &mut ServiceSpec| {
-            s.task.depends_on = vec![model::spec::Dependency {
-                service: "db".into(),
-                optional: true,
-                restart: true,
-                ..Default::default()
-            }];
-        };
-        let rows: [fn(&mut ServiceSpec); 4] = [
-            |s| s.task.container.no_entrypoint = true,
-            |s| s.task.no_network = true,
-            |s| s.task.available_at_start = true,
-            restarts,
-        ];
-        for (row, change) in rows.into_iter().enumerate() {
-            let mut spec = crate::orchestrate::tests::spec("a", 1);
-            change(&mut spec);
-            let create = |level| {
-                let (state, mut sim) = (cluster(level, &[5]), Sim::new(0));
-                crate::admit::create_service(&state, spec.clone(), sim.now, &mut sim.ids).map(|_| ())
-            };
-            assert!(
-                create(4).is_err_and(|e| e.to_string().contains("needs feature level 5")),
-                "row {row}"
-            );
-            assert!(create(5).is_ok(), "row {row}");
         }
     }
 

@@ -1,16 +1,13 @@
 //! Refuses a service whose secrets and configs no node could hand to a container, before its tasks stop for them.
 
-use model::Level;
 use model::check::WORD_MAX;
 use model::spec::{ContainerSpec, ServiceSpec};
 
-use super::{Refusal, level};
+use super::Refusal;
 use crate::state::State;
 
 /// Maximum size of the secrets and configs of one container, in bytes. The launch plan of the runtime has room for them.
 const FILES_MAX: usize = 32 << 20;
-/// The same for the nodes that may be in a cluster below [`Level::LARGE_SERVICES`].
-const OLDER_FILES_MAX: usize = 15 << 20;
 
 /// The bytes of the container that has the most.
 fn file_bytes(state: &State, spec: &ServiceSpec) -> usize {
@@ -53,28 +50,14 @@ pub(super) fn check_files(
         )));
     }
     let bytes = file_bytes(state, spec);
-    if bytes <= OLDER_FILES_MAX || stored.is_some_and(|old| bytes <= file_bytes(state, old)) {
+    if bytes <= FILES_MAX || stored.is_some_and(|old| bytes <= file_bytes(state, old)) {
         return Ok(());
     }
-    let above = |limit: usize| {
-        format!(
-            "service {}: a container with more than {} MiB of secrets and configs",
-            spec.name,
-            limit >> 20
-        )
-    };
-    if bytes > FILES_MAX {
-        return Err(Refusal::invalid(format!(
-            "{} cannot start: put large files into the image or a volume",
-            above(FILES_MAX)
-        )));
-    }
-    level::require(
-        state,
-        Level::LARGE_SERVICES,
-        &above(OLDER_FILES_MAX),
-        "fail to start it",
-    )
+    Err(Refusal::invalid(format!(
+        "service {}: a container with more than {} MiB of secrets and configs cannot start: put large files into the image or a volume",
+        spec.name,
+        FILES_MAX >> 20
+    )))
 }
 
 #[cfg(test)]
@@ -95,16 +78,9 @@ mod tests {
     }
 
     #[test]
-    fn a_service_is_admitted_only_if_all_hosts_of_the_level_cope() {
-        for (level, configs, dependencies, wanted) in [
-            (7, 15, 32, ""),
-            (7, 16, 0, "E_LEVEL"),
-            (7, 0, 33, "E_LEVEL"),
-            (8, 32, 33, ""),
-            (8, 33, 0, "more than 32 MiB"),
-        ] {
+    fn the_files_of_a_container_have_a_limit() {
+        for (configs, dependencies, wanted) in [(32, 33, ""), (33, 0, "more than 32 MiB")] {
             let mut sim = Sim::new(0);
-            sim.write_at(Level::new(level));
             let made = admit::create_file(&sim.state, large(0), sim.now, &mut sim.ids);
             sim.admit(made);
             let mut web = spec("a", 1);
@@ -194,7 +170,6 @@ mod tests {
     fn a_variable_must_fit_the_kernel_also_if_a_secret_fills_it() {
         for (bytes, is_refused) in [(WORD_MAX - 3, false), (WORD_MAX - 2, true)] {
             let (mut sim, value) = (Sim::new(0), "x".repeat(bytes));
-            sim.write_at(Level::OURS);
             let (mut plain, mut filled) = (spec("a", 1), spec("a", 1));
             plain.task.container.env = vec![format!("V={value}")];
             let secret = model::spec::SecretSpec {

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use model::Level;
 use model::object::{Key, Object};
 use model::spec::StackSpec;
 
@@ -10,9 +9,7 @@ use crate::state::{Kind, Scratch};
 
 /// Records a secret or config that a user has just created, and forgets those that are gone.
 pub(super) fn record(scratch: &mut Scratch, key: Key) {
-    let file = scratch
-        .object(key)
-        .filter(|_| scratch.level() >= Level::MANUAL_FILES);
+    let file = scratch.object(key);
     if let Some(name) = file.as_ref().and_then(Object::stack) {
         let mut stack = scratch.stack_or_new(name);
         stack

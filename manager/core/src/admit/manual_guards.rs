@@ -4,9 +4,9 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use model::ServiceId;
 use model::object::{ManualGuard, Object, RevisionKind, Service, Stack};
 use model::spec::{Route, StackSpec};
-use model::{Level, ServiceId};
 
 use super::Refusal;
 use crate::network::routes::guards::{self, Guards};
@@ -81,7 +81,7 @@ fn store(scratch: &mut Scratch, stack: &str, mut all: Guards) {
         let present = in_force(scratch, stack);
         all.retain(|place, _| present.contains_key(place));
     }
-    if scratch.level() >= Level::MANUAL_GUARDS && all != stored(scratch, stack) {
+    if all != stored(scratch, stack) {
         let mut record = scratch.stack_or_new(stack);
         record.manual_guards = all.into_values().collect();
         scratch.put(Object::Stack(Arc::new(record)));

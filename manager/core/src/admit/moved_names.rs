@@ -297,7 +297,6 @@ fn move_numbers(scratch: &mut Scratch, was: &[Arc<Service>], is: &[Arc<Service>]
 
 #[cfg(test)]
 mod tests {
-    use model::Level;
     use model::object::Object;
     use model::spec::{DiscoveryName, NetworkSpec, StackSpec};
 
@@ -305,17 +304,6 @@ mod tests {
     use crate::admit::{deploy_stack, rollback_stack};
     use crate::orchestrate::tests::{Sim, joined, spec};
     use crate::txn::{Action, Txn};
-
-    fn cluster() -> Sim {
-        let mut sim = Sim::new(1);
-        let mut cluster = sim.state.cluster().expect("a cluster").clone();
-        Arc::make_mut(&mut cluster).level = Level::NAMES_AND_SLOTS;
-        sim.commit(Txn {
-            expect: Vec::new(),
-            actions: vec![Action::Put(Object::Cluster(cluster))],
-        });
-        sim
-    }
 
     /// Each service comes with its names, one letter each. `f` and `g` have one fixed port. A capital is the name of a slot.
     /// Returns the warnings.
@@ -378,7 +366,7 @@ mod tests {
     #[test]
     fn address_and_port_follow_a_switch_a_swap_a_rename_and_their_rollbacks() {
         for (name, other) in [("f", ""), ("f", "x"), ("w", ""), ("w", "x")] {
-            let mut sim = cluster();
+            let mut sim = Sim::new(1);
             deploy(&mut sim, &[("a", name), ("b", other)], true).unwrap();
             let first = behind(&sim, name);
             for heir in ["b", "c"] {
@@ -399,7 +387,7 @@ mod tests {
 
     #[test]
     fn the_name_of_a_slot_holds_an_address_of_its_own() {
-        let mut sim = cluster();
+        let mut sim = Sim::new(1);
         deploy(&mut sim, &[("a", "wxYZ")], true).unwrap();
         let first = behind(&sim, "w").name_vips;
         let warnings = deploy(&mut sim, &[("a", "wXZ")], true).unwrap();
@@ -413,7 +401,7 @@ mod tests {
 
     #[test]
     fn a_shared_address_stays_and_a_new_name_gets_no_old_number() {
-        let mut sim = cluster();
+        let mut sim = Sim::new(1);
         deploy(&mut sim, &[("a", "wxy")], true).unwrap();
         let [w, x, y] = ["w", "x", "y"].map(|name| behind(&sim, name));
         let warnings = deploy(&mut sim, &[("a", "x"), ("b", "wz")], true).unwrap();

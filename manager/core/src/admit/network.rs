@@ -31,7 +31,7 @@ pub fn create_network(
 ) -> Result<Admitted, Refusal> {
     let mut scratch = Scratch::new(state);
     let mut warnings = ignored(&spec);
-    warnings.extend(project_networks::settle_ranges(state, &mut spec));
+    warnings.extend(project_networks::settle_ranges(&mut spec));
     let id = add(&mut scratch, spec, now, ids)?;
     warnings.extend(overlap_warning(&scratch, id));
     Ok(Admitted {
@@ -96,7 +96,7 @@ pub(super) fn add(
         created_at: now,
         updated_at: now,
     };
-    let owner = owner::of_new(scratch, &spec.labels);
+    let owner = owner::of_new(&spec.labels);
     scratch.put(Object::Network(Arc::new(Network {
         id,
         meta,

@@ -1,6 +1,5 @@
 //! Keeps each service, network, secret and config with the stack that created it.
 
-use model::Level;
 use model::object::{Key, Object};
 use model::spec::{Labels, MountKind, STACK_LABEL, ServiceSpec};
 
@@ -8,10 +7,9 @@ use super::{Refusal, RefusalKind};
 use crate::state::{Kind, State, volumes};
 
 /// The owner to record for a new object. Its label names the stack, because Docker's clients create the objects of a
-/// stack one by one. Below [`Level::OWNERS`] no owner is recorded.
-pub(super) fn of_new(state: &State, labels: &Labels) -> Option<String> {
-    let stack = labels.get(STACK_LABEL);
-    stack.filter(|_| state.level() >= Level::OWNERS).cloned()
+/// stack one by one.
+pub(super) fn of_new(labels: &Labels) -> Option<String> {
+    labels.get(STACK_LABEL).cloned()
 }
 
 /// Whether the object belongs to this stack.
@@ -57,9 +55,8 @@ pub(super) fn claim(
     }
 }
 
-/// Checks the new labels of an existing object. No update moves an object from one stack to another. From
-/// [`Level::OWNERS`] on, no update moves it into or out of a stack either, and the label stays, because clients find the
-/// objects of a stack by it. So an object from a lower level keeps the stack that it had when the level was raised.
+/// Checks the new labels of an existing object. No update moves an object into or out of a stack, and the label stays,
+/// because clients find the objects of a stack by it.
 pub(super) fn keep(
     state: &State,
     key: Key,
@@ -68,12 +65,11 @@ pub(super) fn keep(
     warnings: &mut Vec<String>,
 ) -> Result<(), Refusal> {
     let known = state.object(key);
-    let is_fixed = state.level() >= Level::OWNERS;
     match (known.as_ref().and_then(Object::stack), labels.get(STACK_LABEL)) {
-        (owner, Some(stack)) if owner != Some(stack.as_str()) && (is_fixed || owner.is_some()) => {
+        (owner, Some(stack)) if owner != Some(stack.as_str()) => {
             return Err(foreign(kind, name, owner, stack));
         }
-        (Some(owner), None) if is_fixed => {
+        (Some(owner), None) => {
             labels.insert(STACK_LABEL.to_owned(), owner.to_owned());
             warnings.push(format!(
                 "{} {name} keeps the label {STACK_LABEL}, because it belongs to stack {owner} until it is removed",

@@ -4,9 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use model::NodeId;
 use model::object::{Object, ObjectKind, Service};
 use model::spec::{ImageId, ImageRef, ServiceSpec, TaskSpec};
-use model::{Level, NodeId};
 
 use crate::images::Inventory;
 use crate::images::architectures::architecture_of;
@@ -53,9 +53,7 @@ fn first_image(spec: &ServiceSpec) -> Option<(String, Option<&str>)> {
 /// Whether a transaction gives an existing service other containers.
 pub fn changes_containers(state: &State, txn: &Txn) -> bool {
     let differs = |old: &TaskSpec, new: &TaskSpec| {
-        let placed = old
-            .placed_like(new)
-            .filter(|_| state.level() >= Level::DOCKER_MODEL);
+        let placed = old.placed_like(new);
         !new.runs_like(placed.as_ref().unwrap_or(old))
     };
     txn.actions.iter().any(|action| {
@@ -84,7 +82,6 @@ fn needs_emulation(state: &State, task: &TaskSpec, architecture: &str) -> bool {
 pub(crate) fn record_architecture(state: &State, task: &mut TaskSpec, architecture: Option<&str>) {
     task.placement.image_architecture.clear();
     if let Some(wanted) = architecture
-        && state.level() >= Level::ARCHITECTURES
         && !needs_emulation(state, task, wanted)
     {
         wanted.clone_into(&mut task.placement.image_architecture);
@@ -166,7 +163,7 @@ impl Pinning {
         // The same image from another client is no change, but a client that sends its digest decides about the renewal.
         spec.renews_image = match &existing {
             Some(old) if is_unresolved && first_image(old) == first_image(spec) => old.renews_image,
-            _ => spec.renews_image && state.level() >= Level::RENEWED_IMAGES,
+            _ => spec.renews_image,
         };
         let digests = Vec::from_iter(spec.task.images().filter_map(digest_of));
         let mut known = digests
@@ -244,9 +241,7 @@ mod tests {
 
     #[test]
     fn a_client_with_the_digest_decides_about_the_renewal_of_the_same_image() {
-        let mut cluster = (**Sim::new(0).state.cluster().unwrap()).clone();
-        cluster.level = Level::RENEWED_IMAGES;
-        let cluster = Object::Cluster(Arc::new(cluster));
+        let cluster = Object::Cluster(Sim::new(0).state.cluster().unwrap().clone());
         let pinned = format!("web:1@{}", ImageId([1; 32]));
         for row @ (had, image, sent, wanted) in [
             (true, pinned.as_str(), false, false),

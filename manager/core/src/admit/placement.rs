@@ -136,7 +136,6 @@ mod tests {
             read_only: false,
         });
         spec.task.available_at_start = true;
-        sim.write_at(model::Level::OURS);
         sim.create(spec.clone());
         let said = drain_warnings(&sim.state, NodeId(1), UpdateOrder::StartFirst).concat();
         assert!(said.contains("only on n1, which has /shop/data"), "{said}");

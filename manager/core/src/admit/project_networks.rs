@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use ipnet::IpNet;
+use model::NodeId;
 use model::compose_names::LEFT_NETWORK_LABEL;
 use model::object::{Key, Network, NodeRole, Object};
 use model::spec::{Life, NetworkSpec, Reading, STACK_LABEL, ServiceSpec, StackSpec};
-use model::{Level, NodeId};
 
 use super::{Refusal, RefusalKind};
 use crate::stacks::remembered_services;
@@ -14,11 +14,6 @@ use crate::state::{Kind, State, stack_of_service};
 
 /// Maximum number of ranges of a network: one for each subnet.
 const RANGES_MAX: usize = 64;
-
-/// Whether a request deploys a Compose project, in a cluster that has these rules.
-pub(super) fn apply_to(state: &State, stack: &StackSpec) -> bool {
-    state.level() >= Level::PROJECT_NETWORKS && stack.is_plain_project()
-}
 
 fn owner_of(network: &Network) -> Option<&str> {
     (network.owner.as_ref().or(network.spec.labels.get(STACK_LABEL))).map(String::as_str)
@@ -56,7 +51,7 @@ pub(super) fn left_behind(state: &State, object: &Object) -> Option<Object> {
     let Object::Network(network) = object else {
         return None;
     };
-    (state.level() >= Level::PROJECT_NETWORKS && is_of_project(state, network)).then(|| {
+    is_of_project(state, network).then(|| {
         let mut left = (**network).clone();
         left.spec
             .labels
@@ -147,15 +142,8 @@ pub(super) fn rerouted_services(state: &State, network: &Network) -> Result<Vec<
 }
 
 /// Leaves only the ranges that the cluster follows. Returns a warning about the others.
-pub(super) fn settle_ranges(state: &State, spec: &mut NetworkSpec) -> Option<String> {
+pub(super) fn settle_ranges(spec: &mut NetworkSpec) -> Option<String> {
     let asked = std::mem::take(&mut spec.ranges);
-    if state.level() < Level::PROJECT_NETWORKS && !asked.is_empty() {
-        return Some(format!(
-            "network {}: ip_range is ignored below feature level {}: run `rswarm swarm update --level newest`, and deploy or create it again",
-            spec.name,
-            Level::PROJECT_NETWORKS.number()
-        ));
-    }
     // The checks of the spec, which limit the subnets, come later.
     let of_subnet = |subnet: &IpNet| {
         asked

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use model::Level;
 use model::spec::{DeployPhase, RELEASE_BYTES, Release, StackSpec};
 
 use super::{Refusal, RefusalKind};
@@ -23,8 +22,8 @@ pub(super) fn admit(state: &State, stack: &mut StackSpec) -> Result<(), Refusal>
     let is_edit = stack.source.as_ref().is_some_and(|source| source.is_edited);
     let is_job = stack.services.iter().any(|spec| spec.one_off_of().is_some());
     match &stack.release {
-        _ if state.level() < Level::RELEASES || is_edit || is_job => stack.release = None,
-        // Other files or an older client replace the services, so the stored values and objects no longer describe them.
+        _ if is_edit || is_job => stack.release = None,
+        // Other files replace the services, so the stored values and objects no longer describe them.
         None => {
             let outdated = next.filter(|_| known.is_some_and(|known| !known.content.0.is_empty()));
             stack.release = outdated.map(|revision| {

@@ -203,7 +203,7 @@ where
     let file = StoredFile::<Id, IS_SECRET> {
         id: StoredFile::<Id, IS_SECRET>::id_of(id),
         meta: Meta::default(),
-        owner: owner::of_new(scratch, &spec.labels),
+        owner: owner::of_new(&spec.labels),
         is_earlier: true,
         spec: Arc::new(spec),
     };

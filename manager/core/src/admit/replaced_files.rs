@@ -4,11 +4,11 @@ use model::access::{Rights, Role};
 use model::ids::IdSource;
 use model::object::{Key, Object, Service};
 use model::spec::{FileSpec, LOGIN_PREFIX, Reading, SecretSpec, ServiceSpec, UNLOADED_LABEL};
-use model::{ConfigId, Level, SecretId, Timestamp};
+use model::{ConfigId, SecretId, Timestamp};
 
 use super::secrets_and_configs::deploy;
 use super::stack::with_files_by_name;
-use super::{Admitted, Refusal, check_version, dependencies, level, manual_files, route, service};
+use super::{Admitted, Refusal, check_version, dependencies, manual_files, route, service};
 use crate::network::routes::authorities;
 use crate::orchestrate::copied_mounts::REPLACED_LABEL;
 use crate::orchestrate::is_paused_by_failure;
@@ -42,7 +42,6 @@ pub fn replace_file(
     now: Timestamp,
     ids: &mut dyn IdSource,
 ) -> Result<Admitted, Refusal> {
-    level::has(state, Level::REPLACED_FILES, "replaced secrets and configs")?;
     let (kind, reference) = (request.kind, request.reference);
     let old = state.object(state.find(kind, reference)?);
     let old = old.ok_or_else(|| Refusal::gone(kind, reference))?;
@@ -304,7 +303,6 @@ mod tests {
     /// The stack has the service `web` and the job `seed`. `guest` is outside it.
     fn cluster() -> Sim {
         let mut sim = Sim::new(2);
-        sim.write_at(Level::REPLACED_FILES);
         let mut seed = user("seed");
         seed.mode = ServiceMode::GlobalJob;
         seed.task.restart.condition = RestartCondition::OnFailure;
@@ -325,7 +323,6 @@ mod tests {
     #[test]
     fn a_replacement_and_its_rollback_warn_of_a_migration_that_loses_its_database() {
         let mut sim = Sim::new(1);
-        sim.write_at(Level::OURS);
         let needs = |service: &str, condition| Dependency {
             service: service.into(),
             condition,

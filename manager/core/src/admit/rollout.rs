@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
+use model::Timestamp;
 use model::object::{Key, Service, UpdateState, UpdateStatus};
-use model::{Level, Timestamp};
 
 use super::service::{named, resolve};
-use super::{Admitted, Refusal, dependencies, level};
+use super::{Admitted, Refusal, dependencies};
 use crate::allocate;
 use crate::network::routes::guards;
 use crate::orchestrate::{drop_prepared, revision};
@@ -152,7 +152,6 @@ pub fn steer_rollout(
     };
     let mut scratch = Scratch::new(state);
     if steer == Steer::IgnoreBudget {
-        level::require(state, Level::STOP_BUDGET, "--ignore-budget", "lose it")?;
         scratch.edit_service(service.id, |s| s.unbudgeted_version = Some(s.spec_version));
     }
     let changed = match (steer, status.state) {

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use model::constraint::{self, CONSTRAINTS_MAX};
 use model::object::{Key, Object, Secret, Service};
 use model::spec::{IngressSettings, Route, ServiceSpec};
-use model::{Level, ServiceId, check};
+use model::{ServiceId, check};
 
 use super::route_sharing::{self, asked_services};
-use super::{Refusal, RefusalKind, level};
+use super::{Refusal, RefusalKind};
 use crate::network::routes::reach::RevisionRoutes;
 use crate::network::routes::{self, Lack, RouteError, secret_named, serves_routes, service_named};
 use crate::state::{Scratch, State};
@@ -49,7 +49,7 @@ pub(super) fn check(
     warnings: &mut Vec<String>,
 ) -> Result<(), Refusal> {
     routes::check(before, after, changed)?;
-    warnings.extend(route_sharing::check(before, after, changed)?);
+    warnings.extend(route_sharing::warnings(before, after, changed));
     warnings.extend(crate::network::floating::loss_warning(before, after));
     for service in changed.iter().filter_map(|id| after.service(*id)) {
         let old = before.service(service.id);
@@ -221,7 +221,6 @@ pub(super) fn check_settings(
     after: &State,
     settings: &IngressSettings,
 ) -> Result<Vec<String>, Refusal> {
-    level::require(after, Level::ROUTES, "the settings for routes", "lose them")?;
     if settings.trusted_proxies.len() > TRUSTED_MAX {
         return Err(Refusal::invalid(format!(
             "more than {TRUSTED_MAX} subnets of trusted proxies are too many: name larger subnets"

@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use model::spec::{
     ROUTE_HOST_LABEL, ROUTE_PATH_LABEL, ROUTE_PORT_LABEL, Route, RouteAuth, RouteTls, ServiceSpec,
 };
-use model::{Level, ServiceId, Timestamp};
+use model::{ServiceId, Timestamp};
 
-use super::{Refusal, level, service};
+use super::{Refusal, service};
 use crate::network::routes::sharing::by_host;
 use crate::network::routes::{logins, service_named};
 use crate::state::{Scratch, State};
@@ -33,12 +33,6 @@ pub(super) fn take(
     deployed: &[ServiceId],
     now: Timestamp,
 ) -> Result<Vec<String>, Refusal> {
-    level::require(
-        before,
-        Level::SHARED_ROUTES,
-        "--take-routes",
-        "send requests to tasks that are not ready",
-    )?;
     let (mut taken, own) = (TakenRoutes::default(), by_host(before, |of, _| of == Some(stack)));
     for service in deployed.iter().filter_map(|id| scratch.service(*id)) {
         taken.logins.extend(service.spec.logins.keys().cloned());

@@ -4,10 +4,10 @@
 
 use std::collections::BTreeSet;
 
+use model::ServiceId;
 use model::spec::{Route, RouteAuth, ServiceSpec};
-use model::{Level, ServiceId};
 
-use super::{Refusal, level};
+use super::Refusal;
 use crate::network::routes::sharing::{HostShares, by_host, hosts_of};
 use crate::network::routes::{logins, service_named};
 use crate::state::{State, stack_of_service};
@@ -15,8 +15,8 @@ use crate::state::{State, stack_of_service};
 /// Maximum number of warnings of one kind.
 const WARNINGS_MAX: usize = 20;
 
-/// Refuses a shared host below its level, and returns the warnings.
-pub(super) fn check(before: &State, after: &State, changed: &[ServiceId]) -> Result<Vec<String>, Refusal> {
+/// The warnings about a change of these services.
+pub(super) fn warnings(before: &State, after: &State, changed: &[ServiceId]) -> Vec<String> {
     let services = || changed.iter().filter_map(|id| after.service(*id));
     // The search reads all services, and most writes take nothing away.
     let may_take_away = |id: &ServiceId| {
@@ -37,30 +37,10 @@ pub(super) fn check(before: &State, after: &State, changed: &[ServiceId]) -> Res
     warnings.extend(adopted.into_iter().take(WARNINGS_MAX).map(|name| {
         format!("routes of other stacks name the login {name}, so they use this definition from now on")
     }));
-    // One request changes the services of one stack.
-    let Some(routed) = services().find(|s| s.spec.has_routes()) else {
-        return Ok(warnings);
-    };
-    if after.level() < Level::SHARED_ROUTES {
-        let shares = HostShares::new(before, after, stack_of_service(routed));
-        for service in services() {
-            let routes = service.spec.effective_routes();
-            if let Some(place) = routes.iter().find_map(|route| shares.entered(route)) {
-                let what = format!(
-                    "service {}: sharing {place} with another stack",
-                    service.spec.name
-                );
-                level::require(
-                    after,
-                    Level::SHARED_ROUTES,
-                    &what,
-                    "refuse changes of both stacks",
-                )?;
-            }
-        }
+    if services().any(|s| s.spec.has_routes()) {
+        warnings.extend(lost_paths(before, after, changed));
     }
-    warnings.extend(lost_paths(before, after, changed));
-    Ok(warnings)
+    warnings
 }
 
 /// Warns of each new host that lacks a path which a wildcard has served there.

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
+use model::Timestamp;
 use model::ids::IdSource;
 use model::object::{Key, Meta, Object, ObjectKind, StoredFile};
 use model::spec::{FileSpec, STACK_LABEL};
-use model::{Level, Timestamp};
 
-use super::{Admitted, Refusal, StackVerdict, check_version, level, owner, validate};
+use super::{Admitted, Refusal, StackVerdict, check_version, owner, validate};
 use crate::stacks;
 use crate::state::returning_files::has_same_content;
 use crate::state::{Kind, Scratch, State};
@@ -73,8 +73,6 @@ where
 {
     let kind = StoredFile::<Id, IS_SECRET>::KIND;
     validate::passes(model::check::file(&spec))?;
-    let what = format!("{} {}", kind.as_str(), spec.name);
-    level::require_all(scratch, &what, model::level_needs::of_file(&spec))?;
     if scratch.named(kind, &spec.name).is_some() {
         return Err(Refusal::taken(kind, &spec.name));
     }
@@ -86,7 +84,7 @@ where
             created_at: now,
             updated_at: now,
         },
-        owner: owner::of_new(scratch, &spec.labels),
+        owner: owner::of_new(&spec.labels),
         is_earlier: false,
         spec: Arc::new(spec),
     };
@@ -113,8 +111,6 @@ where
     });
     let same = match current {
         Some((key, old)) if !has_same_content(&old.spec, &spec) => {
-            let what = format!("{} {}: a change of its content", kind.as_str(), spec.name);
-            level::require(scratch, Level::PROJECTS, &what, "lose its earlier content")?;
             stacks::retire(scratch, key);
             None
         }

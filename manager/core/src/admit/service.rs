@@ -12,10 +12,10 @@ use model::spec::{
 };
 use model::task_state::TaskState;
 use model::units::format_duration;
-use model::{ConfigId, Level, NetworkId, SecretId, ServiceId, Timestamp, check};
+use model::{ConfigId, NetworkId, SecretId, ServiceId, Timestamp, check};
 
 use super::{
-    Admitted, Refusal, RefusalKind, check_version, dependencies, job, level, network, owner, route, spelling,
+    Admitted, Refusal, RefusalKind, check_version, dependencies, job, network, owner, route, spelling,
     validate,
 };
 use crate::allocate;
@@ -79,12 +79,9 @@ pub(super) fn insert(
 ) -> Result<ServiceId, Refusal> {
     spec.routes.iter_mut().for_each(Route::normalize);
     validate::service(&spec)?;
-    level::check_copies(scratch, &spec, None)?;
     check_namesakes(scratch, &spec.name)?;
-    ignore_unconfined(scratch, &mut spec, warnings);
-    level::check_service(scratch, &spec)?;
     volume_options(scratch, &spec)?;
-    write_for_level(scratch, &mut spec);
+    drop_meaningless(&mut spec);
     ignore_host_ports(&mut spec, warnings);
     resolve(scratch, &mut spec)?;
     super::limits::check_files(scratch, &spec, None)?;
@@ -107,7 +104,7 @@ pub(super) fn insert(
     };
     scratch.put(Object::Service(Arc::new(Service {
         origin: Some(revision::made("create", now)),
-        owner: owner::of_new(scratch, &spec.labels),
+        owner: owner::of_new(&spec.labels),
         endpoint,
         job,
         ..Service::new(id, meta, spec)
@@ -115,29 +112,14 @@ pub(super) fn insert(
     Ok(id)
 }
 
-/// Leaves out `apparmor=unconfined` where an older manager would lose it. Releases of level 4 accept it from Docker's clients.
-fn ignore_unconfined(state: &State, spec: &mut ServiceSpec, warnings: &mut Vec<String>) {
-    let needed = Level::CONTAINER_OPTIONS;
-    if state.level() < needed && model::level_needs::drop_unconfined(spec) {
-        warnings.push(format!(
-            "service {}: its containers keep their AppArmor profile below feature level {needed}: raise the level with rswarm swarm update --level newest, and set the option again",
-            spec.name
-        ));
+/// Leaves out the settings of rollouts that have no meaning: the monitor time of a job, and the note that the user wrote stop-first.
+fn drop_meaningless(spec: &mut ServiceSpec) {
+    for config in [&mut spec.update, &mut spec.rollback] {
+        if spec.mode.is_job() && config.is_default() {
+            config.monitor = None;
+        }
     }
-}
-
-/// Writes the settings of updates as all managers of the cluster's level accept and keep them: the monitor time of a job, and that
-/// the user wrote stop-first. The latter is also left out where it has no meaning. Exposed ports are dropped below their level.
-fn write_for_level(state: &State, spec: &mut ServiceSpec) {
-    spec.write_job_for(state.level());
-    if state.level() < Level::DOCKER_MODEL {
-        spec.unsent.0 = 0;
-    }
-    if state.level() < Level::LISTENING {
-        spec.exposed_ports.clear();
-    }
-    spec.update.is_stop_first_explicit &=
-        state.level() >= Level::HOMES && spec.update.order == UpdateOrder::StopFirst;
+    spec.update.is_stop_first_explicit &= spec.update.order == UpdateOrder::StopFirst;
     spec.rollback.is_stop_first_explicit = false;
 }
 
@@ -168,10 +150,6 @@ fn volume_options(state: &State, spec: &ServiceSpec) -> Result<(), Refusal> {
     }
     Ok(())
 }
-
-/// Number of heartbeats after which agents have found a new leader: two until they notice the loss of the old leader,
-/// the election, their waiting time, and a reserve.
-const LEADER_CHANGE: u32 = 6;
 
 fn warn(state: &State, spec: &ServiceSpec, warnings: &mut Vec<String>) {
     mounts::warn(state, spec, warnings);
@@ -204,27 +182,13 @@ fn warn(state: &State, spec: &ServiceSpec, warnings: &mut Vec<String>) {
             spec.name
         ));
     }
-    if let OnDisconnect::StopAfter(after) = spec.task.on_disconnect {
-        let configured = state.cluster().map_or(Duration::ZERO, |c| c.heartbeat);
-        let least = heartbeat_for(configured, state.node_count()) * LEADER_CHANGE;
-        if after < least
-            && state
-                .nodes()
-                .any(|n| n.description.level < Level::FITTED_HEARTBEATS)
-        {
-            warnings.push(format!(
-                "service {}: on disconnect: stop-after {} is less than six heartbeats ({}): a change of the leader may stop its tasks on nodes with an older version of rswarm",
-                spec.name,
-                format_duration(after),
-                format_duration(least)
-            ));
-        }
-        if [update, rollback].contains(&UpdateOrder::StartFirst) {
-            warnings.push(format!(
-                "service {}: on disconnect: stop-after prevents two live tasks in a slot, but a rollout with the order start-first runs two for a moment",
-                spec.name
-            ));
-        }
+    if matches!(spec.task.on_disconnect, OnDisconnect::StopAfter(_))
+        && [update, rollback].contains(&UpdateOrder::StartFirst)
+    {
+        warnings.push(format!(
+            "service {}: on disconnect: stop-after prevents two live tasks in a slot, but a rollout with the order start-first runs two for a moment",
+            spec.name
+        ));
     }
     if update == UpdateOrder::StartFirst && spec.endpoint.ports.iter().any(PortSpec::is_of_one_task) {
         warnings.push(format!(
@@ -277,7 +241,7 @@ pub fn update_service(
     let (mut warnings, unsent) = (Vec::new(), spec.unsent);
     change(&mut scratch, id, spec, now, &mut warnings)?;
     // An equal spec is not stored, but Terraform and Ansible must read back the blocks that they have sent.
-    if unsent.0 != service.spec.unsent.0 && state.level() >= Level::DOCKER_MODEL {
+    if unsent.0 != service.spec.unsent.0 {
         scratch.edit_service(id, |s| Arc::make_mut(&mut s.spec).unsent = unsent);
     }
     let reconnects = scratch
@@ -305,8 +269,7 @@ pub fn update_service(
     }
     let is_same = scratch.service(id).is_some_and(|s| s.spec == service.spec);
     let version = service.spec_version;
-    // An older manager would lose the mark.
-    if is_same && service.repeated_version != version && state.level() >= Level::FIRST_RELEASE {
+    if is_same && service.repeated_version != version {
         scratch.edit_service(id, |s| s.repeated_version = version);
     }
     super::placement::check(state, &scratch, &[id])?;
@@ -327,8 +290,7 @@ pub fn update_service(
 fn only_reconnects(state: &State, old: &Service, new: &ServiceSpec) -> bool {
     let mut task = old.spec.task.clone();
     task.networks.clone_from(&new.task.networks);
-    state.level() >= Level::RECONNECTS
-        && task.life() == model::spec::Life::Compose
+    task.life() == model::spec::Life::Compose
         && !new.mode.is_job()
         && task == new.task
         && task != old.spec.task
@@ -370,11 +332,8 @@ pub(super) fn change(
     owner::keep(scratch, Key::Service(id), named, &mut spec.labels, warnings)?;
     spec.routes.iter_mut().for_each(Route::normalize);
     validate::passes(check::changed_service(&spec, &service.spec))?;
-    level::check_copies(scratch, &spec, Some(&*service.spec))?;
-    ignore_unconfined(scratch, &mut spec, warnings);
-    level::check_service(scratch, &spec)?;
     volume_options(scratch, &spec)?;
-    write_for_level(scratch, &mut spec);
+    drop_meaningless(&mut spec);
     ignore_host_ports(&mut spec, warnings);
     resolve(scratch, &mut spec)?;
     super::limits::check_files(scratch, &spec, Some(&*service.spec))?;
@@ -439,9 +398,8 @@ pub(super) fn change(
             || spec.logins != old.logins
         {
             warnings.push(format!(
-                "service {}: its rollout is incomplete, so the new routes, logins and allow_from belong to the present revision: a rollback or an abort can take them back{}",
-                spec.name,
-                if scratch.level() >= Level::MANUAL_GUARDS { ", but keeps a login or `allow` that a command has added to a route" } else { "" }
+                "service {}: its rollout is incomplete, so the new routes, logins and allow_from belong to the present revision: a rollback or an abort can take them back, but keeps a login or `allow` that a command has added to a route",
+                spec.name
             ));
         }
         scratch.edit_service(id, |s| {
@@ -532,7 +490,6 @@ pub fn scale_services(state: &State, scales: &[(String, u32)]) -> Result<Admitte
             mode,
             ..(*service.spec).clone()
         };
-        level::check_copies(state, &spec, Some(&*service.spec))?;
         if let Some(rule) = &service.spec.autoscale
             && *replicas != 0
             && !(rule.min..=rule.max).contains(replicas)

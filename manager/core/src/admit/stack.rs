@@ -11,11 +11,11 @@ use model::spec::{
     STACK_SOURCE_BYTES, ServiceMode, ServiceSpec, StackSource, StackSpec, Starts, check_name,
 };
 use model::task_state::TaskState;
-use model::{ConfigId, Level, SecretId, ServiceId, Timestamp, check};
+use model::{ConfigId, SecretId, ServiceId, Timestamp, check};
 
 use super::{
-    Admitted, Refusal, RefusalKind, dependencies, level, network, owner, project_networks,
-    secrets_and_configs, service, switch,
+    Admitted, Refusal, RefusalKind, dependencies, network, owner, project_networks, secrets_and_configs,
+    service, switch,
 };
 use crate::network::routes::authorities;
 use crate::orchestrate::shortfall::{has_ended, has_failed_for_good};
@@ -71,8 +71,6 @@ pub(super) fn deploy_part(
             stack.namespace
         )));
     }
-    let what = format!("stack {}", stack.namespace);
-    level::require_all(state, &what, model::level_needs::of_reading(stack.reading))?;
     super::reach::check_deploy(state, &stack)?;
     super::claim_sizes::apply(state, &mut stack);
     super::manual_guards::restore_secrets(state, &mut stack);
@@ -138,7 +136,7 @@ pub(super) fn deploy_part(
         stack.phase == DeployPhase::Rest && state.stack(&stack.namespace).is_some_and(|s| s.steps.is_some());
     super::deploy_phases::narrow(state, &mut stack, only);
     change.scratch.occasion.continues_revision = stack.release.is_some();
-    let sent = super::copied_files::sent_files(state, &stack);
+    let sent = super::copied_files::sent_files(&stack);
     change.deploy(stack, prune, now, ids)?;
     if let Some(sent) = &sent {
         let notice = super::copied_files::record_paths(state, &mut change.scratch, sent);
@@ -190,7 +188,7 @@ pub fn deploy_stack_in_its_reading(
         .as_ref()
         .is_some_and(|source| source.commit().is_some());
     let outcome = deploy_stack(state, stack, prune, now, ids);
-    if known.unwrap_or_default() == asked || state.level() < Level::PROJECTS || !has_reading(state, &name) {
+    if known.unwrap_or_default() == asked || !has_reading(state, &name) {
         return outcome;
     }
     let (was, is) = (known.unwrap_or_default().as_str(), asked.as_str());
@@ -397,7 +395,7 @@ impl<'a> StackUpdate<'a> {
         ids: &mut dyn IdSource,
     ) -> Result<(), Refusal> {
         super::generated_secrets::check_no_restore(self.state, &stack.namespace)?;
-        let is_project = project_networks::apply_to(self.state, &stack);
+        let is_project = stack.is_plain_project();
         if is_project {
             self.warnings
                 .extend(project_networks::share(self.state, &mut stack)?);
@@ -527,7 +525,7 @@ impl<'a> StackUpdate<'a> {
         if let Some(facts) = &stack.facts {
             super::first_home::choose(&mut self.scratch, &facts.services);
         }
-        if self.state.level() >= Level::PROJECTS && stack.phase != DeployPhase::Hooks {
+        if stack.phase != DeployPhase::Hooks {
             self.prune_objects(&namespace, &external, &goes);
         }
         if let Some(project) = &only_started {
@@ -535,7 +533,7 @@ impl<'a> StackUpdate<'a> {
                 super::copied_files::renew_started(self.state, &mut self.scratch, project, now, ids)?;
             self.warnings.extend(staying);
         }
-        if self.state.level() >= Level::SOURCES && !keeps_source {
+        if !keeps_source {
             self.warnings
                 .extend(replaced_edit(self.state, &namespace, stack.source.as_deref()));
             self.scratch.occasion.source = stack.source.filter(|source| source.bytes() <= STACK_SOURCE_BYTES);
@@ -560,7 +558,7 @@ impl<'a> StackUpdate<'a> {
                 })
             };
             if self.scratch.service(id).is_some_and(is_changed) {
-                switch::stop(&mut self.scratch, id, now)?;
+                switch::stop(&mut self.scratch, id, now);
             }
         }
         let names = BTreeSet::from_iter(&starts.started);
@@ -573,14 +571,7 @@ impl<'a> StackUpdate<'a> {
             self.resume_after_failure(found, now);
             let ended = switch::start_companion(&mut self.scratch, found, &starts.started, now)?;
             self.warnings.extend(ended);
-            if state.level() >= Level::STOPPED {
-                switch::start(&mut self.scratch, id, now)?;
-            } else if has_ended(&self.scratch, found) {
-                self.warnings.push(format!(
-                    "service {name} has ended, and does not run again below feature level {}: run `rswarm service update --force {name}`",
-                    Level::STOPPED.number()
-                ));
-            }
+            switch::start(&mut self.scratch, id, now)?;
             let verdict = StackVerdict::of_existing(state.service(id) == self.scratch.service(id));
             match self.changes.iter_mut().find(|c| c.key == Key::Service(id)) {
                 Some(change) if change.verdict == StackVerdict::Created => {}
@@ -608,7 +599,7 @@ impl<'a> StackUpdate<'a> {
         let holder = self.scratch.services().find(|s| {
             !given.contains(&s.spec.name)
                 && owner::belongs(self.state, Key::Service(s.id), namespace)
-                && s.holds_ports(self.state.level())
+                && s.holds_ports()
                 && s.endpoint.ports.iter().any(is_wanted)
         });
         let Some(holder) = holder else { return refusal };
@@ -672,8 +663,7 @@ impl<'a> StackUpdate<'a> {
         now: Timestamp,
         ids: &mut dyn IdSource,
     ) -> Result<(), Refusal> {
-        self.warnings
-            .extend(project_networks::settle_ranges(self.state, &mut spec));
+        self.warnings.extend(project_networks::settle_ranges(&mut spec));
         let name = spec.name.clone();
         let named = self.scratch.named(Kind::Network, &name);
         let Some((key, Object::Network(old))) = named.and_then(|k| Some((k, self.scratch.object(k)?))) else {
@@ -747,13 +737,12 @@ impl<'a> StackUpdate<'a> {
     fn run_again(&mut self, failed: &Service, now: Timestamp) -> Result<(), Refusal> {
         let (state, id) = (self.state, failed.id);
         let live = Vec::from_iter(state.tasks_of_service(id).filter(|t| t.is_live()));
-        let knows_starts = state.level() >= Level::STOPPED;
-        if knows_starts && !failed.is_stopped && live.iter().any(|t| failed.is_current(t)) {
+        if !failed.is_stopped && live.iter().any(|t| failed.is_current(t)) {
             self.resume_after_failure(failed, now);
             return switch::start(&mut self.scratch, id, now);
         }
         switch::force_update(&mut self.scratch, failed, now)?;
-        if knows_starts && live.is_empty() {
+        if live.is_empty() {
             self.scratch
                 .edit_service(id, |s| s.restart_version = Some(s.spec_version));
         }

@@ -9,10 +9,10 @@ use model::object::{
     Key, Object, ObjectKind, RevisionKind, Service, SourceRole, Stack, StackPoint, StackRevision,
 };
 use model::spec::{DependencyCondition, Reading, StackSpec};
-use model::{Level, NetworkId, Timestamp};
+use model::{NetworkId, Timestamp};
 
 use super::stack::{StackUpdate, with_files_by_name};
-use super::{Admitted, Refusal, RefusalKind, generated_secrets, hook_jobs, level, manual_guards};
+use super::{Admitted, Refusal, RefusalKind, generated_secrets, hook_jobs, manual_guards};
 use crate::network::routes::{guards, service_named};
 use crate::stacks::{self, StackObjects};
 use crate::state::deploy_records::only_changes_rights;
@@ -20,28 +20,11 @@ use crate::state::migrations::has_worked;
 use crate::state::returning_files::has_same_content;
 use crate::state::{Kind, State, references_of_service};
 
-/// Checks that the cluster keeps the history of stacks.
-///
-/// # Errors
-/// [`Refusal`] with the command that raises the level.
-pub fn require_stack_history(state: &State) -> Result<(), Refusal> {
-    level::require(state, Level::PROJECTS, "the history of stacks", "lose it")
-}
-
-/// Checks that the cluster keeps the sources of stacks.
-///
-/// # Errors
-/// [`Refusal`] with the command that raises the level.
-pub fn require_stack_sources(state: &State) -> Result<(), Refusal> {
-    level::require(state, Level::SOURCES, "the source of a stack", "lose it")
-}
-
 /// The record of a stack.
 ///
 /// # Errors
 /// [`Refusal`] that says why the cluster has no history of this stack.
 pub fn stack_record<'a>(state: &'a State, name: &str) -> Result<&'a Arc<Stack>, Refusal> {
-    require_stack_history(state)?;
     state.stack(name).ok_or_else(|| {
         let message = if state.has_stack(name) {
             format!("stack {name} has no history yet: it begins with the next change of the stack")

@@ -5,13 +5,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use model::Timestamp;
 use model::ids::IdSource;
 use model::job::RunState;
 use model::object::{
     DeployRecord, DeployResult, DeployStage, DeploySteps, Key, Object, Service, Stack, VolumeOwner, WorkKind,
 };
 use model::spec::{DeployPhase, ServiceSpec, StackSpec};
-use model::{Level, Timestamp};
 
 use super::hook_jobs::{last_run, own_services};
 use super::stack::deploy_part;
@@ -90,8 +90,7 @@ pub fn are_needed(state: &State, request: &StackSpec) -> bool {
         return false;
     };
     let specs = || request.services.iter();
-    state.level() >= Level::DEPLOY_STEPS
-        && request.phase == DeployPhase::Whole
+    request.phase == DeployPhase::Whole
         && request.starts.as_ref().is_none_or(|starts| !starts.stops_changed)
         && request.source.as_ref().is_none_or(|source| !source.is_edited)
         && specs().all(|spec| spec.one_off_of().is_none())
@@ -183,10 +182,7 @@ fn take(
             "stack {name} was not changed: another deploy has changed it meanwhile. Run the command again"
         )));
     };
-    let record = stack
-        .results
-        .last_mut()
-        .expect("each revision of this level has a result");
+    let record = stack.results.last_mut().expect("each new revision has a result");
     // The first step has taken the number of the release.
     let is_first = std::mem::replace(&mut steps.request.phase, DeployPhase::Rest) == DeployPhase::Whole;
     if let Some(begun) = state

@@ -2,9 +2,9 @@
 
 use model::object::{DeployResult, Key, Service, UpdateState};
 use model::spec::{DependencyCondition, Life};
-use model::{Level, ServiceId, Timestamp};
+use model::{ServiceId, Timestamp};
 
-use super::{Admitted, Refusal, RefusalKind, dependencies, hook_jobs, level, service};
+use super::{Admitted, Refusal, RefusalKind, dependencies, hook_jobs, service};
 use crate::orchestrate::dependencies::{has_run, is_unhealthy, serves_upgrade_job};
 use crate::orchestrate::shortfall::{has_ended, has_failed_for_good};
 use crate::orchestrate::{has_reached_all_slots, is_paused_by_failure, job, only_restarts, revision};
@@ -28,7 +28,7 @@ pub enum Switch {
 /// Stops, starts or restarts services in one transaction.
 ///
 /// # Errors
-/// [`Refusal`] if one of the services is missing, or if the level of the cluster is too low. Then no service changes.
+/// [`Refusal`] if one of the services is missing. Then no service changes.
 pub fn switch_services(
     state: &State,
     references: &[String],
@@ -60,7 +60,6 @@ pub(super) fn decide(
     switch: Switch,
     now: Timestamp,
 ) -> Result<SwitchedServices, Refusal> {
-    require_level(state)?;
     let (mut scratch, mut ids, mut warnings) = (Scratch::new(state), Vec::new(), Vec::new());
     for reference in references {
         let found = service::named(state, reference, None)?;
@@ -75,7 +74,7 @@ pub(super) fn decide(
                 found.spec.name
             )),
             Switch::DropFiles => {
-                stop(&mut scratch, id, now)?;
+                stop(&mut scratch, id, now);
                 force_update(&mut scratch, found, now)?;
             }
             Switch::Stop if hook_jobs::is_settled(found) || hook_jobs::rests(state, found) => {}
@@ -84,7 +83,7 @@ pub(super) fn decide(
                 found.spec.name
             )),
             Switch::Stop => {
-                stop(&mut scratch, id, now)?;
+                stop(&mut scratch, id, now);
                 if let Some(stack) = stack_of_service(found).filter(|_| found.spec.one_off_of().is_none()) {
                     let why = format!("service {} was stopped", found.spec.name);
                     stored_steps::end(&mut scratch, stack, DeployResult::Superseded, &why);
@@ -157,18 +156,8 @@ fn can_drop_files(state: &State, found: &Service) -> bool {
         && (only_restarts(found) || tasks().any(|t| found.is_current(t)))
 }
 
-fn require_level(state: &State) -> Result<(), Refusal> {
-    level::require(
-        state,
-        Level::STOPPED,
-        "the stop or start of a service",
-        "forget it",
-    )
-}
-
 /// Stops a service, and ends the active runs of a job.
-pub(super) fn stop(scratch: &mut Scratch, id: ServiceId, now: Timestamp) -> Result<(), Refusal> {
-    require_level(scratch)?;
+pub(super) fn stop(scratch: &mut Scratch, id: ServiceId, now: Timestamp) {
     let mut runs = scratch.service(id).and_then(|s| s.job.clone());
     if let Some(runs) = &mut runs {
         let state: &State = scratch;
@@ -177,7 +166,6 @@ pub(super) fn stop(scratch: &mut Scratch, id: ServiceId, now: Timestamp) -> Resu
     scratch.edit_service(id, |s| {
         (s.is_stopped, s.is_asleep, s.job, s.stop_timeout) = (true, false, runs, None)
     });
-    Ok(())
 }
 
 /// Restarts all containers of a service with their files, if an ended companion has failed or its path is `named`. Returns a warning if one has ended.

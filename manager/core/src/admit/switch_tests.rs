@@ -6,12 +6,6 @@ use super::*;
 use crate::admit::deploy_stack;
 use crate::orchestrate::tests::{Sim, spec};
 
-fn sim() -> Sim {
-    let mut sim = Sim::new(2);
-    sim.write_at(Level::OURS);
-    sim
-}
-
 fn deploy(sim: &mut Sim, services: &[ServiceSpec], starts: Starts) {
     let stack = StackSpec {
         namespace: "st".into(),
@@ -61,7 +55,7 @@ fn publishing(name: &str, published: u16) -> ServiceSpec {
 #[test]
 fn the_refusal_of_a_port_says_how_an_exited_service_frees_it() {
     for image in ["exit", "a"] {
-        let (mut sim, mut holder) = (sim(), publishing("web", 8080));
+        let (mut sim, mut holder) = (Sim::new(2), publishing("web", 8080));
         holder.task.container.image = image.into();
         holder.task.restart.condition = RestartCondition::None;
         holder.labels.insert(model::spec::STACK_LABEL.into(), "st".into());
@@ -78,7 +72,7 @@ fn the_refusal_of_a_port_says_how_an_exited_service_frees_it() {
 
 #[test]
 fn a_stopped_service_holds_no_port_and_starts_when_it_is_free() {
-    let mut sim = sim();
+    let mut sim = Sim::new(2);
     let published = |sim: &Sim| crate::assignments::endpoints(&sim.state, sim.web()).ports.len();
     sim.create(publishing("web", 8080));
     switch(&mut sim, Switch::Stop);
@@ -99,7 +93,7 @@ fn a_stopped_service_holds_no_port_and_starts_when_it_is_free() {
 
 #[test]
 fn two_services_swap_their_ports_in_one_deploy() {
-    let mut sim = sim();
+    let mut sim = Sim::new(2);
     up(&mut sim, &[publishing("web", 8080), publishing("api", 8081)]);
     up(&mut sim, &[publishing("web", 8081), publishing("api", 8080)]);
     assert_eq!(sim.web().endpoint.ports[0].published, 8081);
@@ -118,7 +112,7 @@ fn with_migration(image: &str) -> [ServiceSpec; 2] {
 
 #[test]
 fn up_runs_a_migration_again_and_only_a_changed_dependent_follows_it() {
-    let mut sim = sim();
+    let mut sim = Sim::new(2);
     let counts = |sim: &Sim| (sim.tasks("migrate").len(), sim.tasks("web").len());
     up(&mut sim, &with_migration("v1"));
     deploy(&mut sim, &with_migration("v1"), Starts::default());
@@ -144,7 +138,7 @@ fn up_runs_a_migration_again_and_only_a_changed_dependent_follows_it() {
 #[test]
 fn no_deps_drops_only_a_dependency_that_does_not_hold() {
     for (migration, kept) in [("exit", 1), ("endless", 0)] {
-        let (mut sim, mut services) = (sim(), with_migration("v1"));
+        let (mut sim, mut services) = (Sim::new(2), with_migration("v1"));
         services[0].task.container.image = migration.into();
         up(&mut sim, &services);
         let starts = Starts {
@@ -165,7 +159,7 @@ fn no_deps_drops_only_a_dependency_that_does_not_hold() {
 
 #[test]
 fn no_deps_keeps_a_dependency_that_has_just_restarted() {
-    let (mut sim, mut front) = (sim(), spec("v1", 1));
+    let (mut sim, mut front) = (Sim::new(2), spec("v1", 1));
     front.name = "front".into();
     front.task.depends_on.push(Dependency {
         service: "web".into(),
@@ -199,7 +193,7 @@ fn a_stopped_service_of_any_mode_starts_with_its_newest_spec() {
             (web.mode, web.task.restart.condition) = (mode.clone(), RestartCondition::None);
             [web]
         };
-        let mut sim = sim();
+        let mut sim = Sim::new(2);
         up(&mut sim, &web("v1"));
         switch(&mut sim, Switch::Stop);
         deploy(&mut sim, &web("v2"), Starts::default());
@@ -218,7 +212,7 @@ fn a_stopped_service_of_any_mode_starts_with_its_newest_spec() {
 #[test]
 fn a_start_or_restart_hands_the_files_on_and_an_update_does_not() {
     for mode in [ServiceMode::Replicated { replicas: 2 }, ServiceMode::Global] {
-        let (mut sim, mut web) = (sim(), spec("v1", 1));
+        let (mut sim, mut web) = (Sim::new(2), spec("v1", 1));
         (web.mode, web.update.order) = (mode, model::spec::UpdateOrder::StartFirst);
         up(&mut sim, &[web]);
         for steps in [
@@ -247,7 +241,7 @@ fn a_start_or_restart_hands_the_files_on_and_an_update_does_not() {
 #[test]
 fn a_start_returns_to_the_files_after_many_tasks_that_never_ran() {
     use model::object::Availability;
-    let mut sim = sim();
+    let mut sim = Sim::new(2);
     sim.node_spec(1, |node| node.availability = Availability::Pause);
     up(&mut sim, &[spec("v1", 1)]);
     let first = sim.running()[0].clone();
@@ -266,7 +260,7 @@ fn a_start_returns_to_the_files_after_many_tasks_that_never_ran() {
 
 #[test]
 fn the_same_up_tries_a_failed_rollout_again() {
-    let mut sim = sim();
+    let mut sim = Sim::new(2);
     up(&mut sim, &[spec("v1", 1)]);
     up(&mut sim, &[spec("missing", 1)]);
     let tried = sim.tasks("web").len();
@@ -280,7 +274,7 @@ fn the_same_up_tries_a_failed_rollout_again() {
 
 #[test]
 fn a_restart_can_leave_the_dependents_alone() {
-    let (mut sim, mut front) = (sim(), spec("v1", 1));
+    let (mut sim, mut front) = (Sim::new(2), spec("v1", 1));
     front.name = "front".into();
     front.task.depends_on.push(Dependency {
         service: "web".into(),
@@ -296,7 +290,7 @@ fn a_restart_can_leave_the_dependents_alone() {
 
 #[test]
 fn a_restart_does_not_wait_for_a_failed_migration() {
-    let (mut sim, mut bad) = (sim(), with_migration("v2"));
+    let (mut sim, mut bad) = (Sim::new(2), with_migration("v2"));
     up(&mut sim, &with_migration("v1"));
     bad[0].task.container.image = "crash".into();
     bad[0].task.restart.condition = RestartCondition::None;
@@ -309,7 +303,7 @@ fn a_restart_does_not_wait_for_a_failed_migration() {
 
 #[test]
 fn only_a_service_that_rests_drops_its_files() {
-    let mut sim = sim();
+    let mut sim = Sim::new(2);
     up(&mut sim, &[spec("v1", 1)]);
     switch(&mut sim, Switch::DropFiles);
     assert_eq!((sim.tasks("web").len(), sim.running().len()), (1, 1));
@@ -321,7 +315,7 @@ fn only_a_service_that_rests_drops_its_files() {
 
 #[test]
 fn a_start_that_crashes_hands_the_files_on() {
-    let mut sim = sim();
+    let mut sim = Sim::new(2);
     up(&mut sim, &[spec("crash", 1)]);
     switch(&mut sim, Switch::Stop);
     let stopped_at = sim.now;
@@ -333,7 +327,7 @@ fn a_start_that_crashes_hands_the_files_on() {
 
 #[test]
 fn a_failed_restart_is_not_rolled_back_and_a_start_tries_it_again() {
-    let (mut sim, mut web) = (sim(), spec("crash", 1));
+    let (mut sim, mut web) = (Sim::new(2), spec("crash", 1));
     web.update.failure_action = model::spec::FailureAction::Rollback;
     up(&mut sim, &[web]);
     switch(&mut sim, Switch::Restart);
@@ -345,7 +339,7 @@ fn a_failed_restart_is_not_rolled_back_and_a_start_tries_it_again() {
 
 #[test]
 fn up_runs_a_failed_service_again_with_its_files() {
-    let (mut sim, mut services) = (sim(), [spec("crash", 1)]);
+    let (mut sim, mut services) = (Sim::new(2), [spec("crash", 1)]);
     services[0].task.restart.condition = RestartCondition::None;
     up(&mut sim, &services);
     let first = sim.tasks("web")[0].id;
@@ -386,7 +380,7 @@ fn end_sidecar(sim: &mut Sim, name: &str, has_failed: bool) {
 #[test]
 fn an_ended_sidecar_restarts_its_service_after_a_failure_or_on_request() {
     for has_failed in [false, true] {
-        let (mut sim, services) = (sim(), with_independent_sidecar("a"));
+        let (mut sim, services) = (Sim::new(2), with_independent_sidecar("a"));
         up(&mut sim, &services);
         end_sidecar(&mut sim, "app", has_failed);
         let reasons = crate::orchestrate::shortfall::reasons(&sim.state, sim.web());
@@ -411,7 +405,7 @@ fn an_ended_sidecar_restarts_its_service_after_a_failure_or_on_request() {
 
 #[test]
 fn a_deploy_without_prune_drops_sidecars_once_all_have_ended() {
-    let (mut sim, mut services) = (sim(), with_independent_sidecar("a"));
+    let (mut sim, mut services) = (Sim::new(2), with_independent_sidecar("a"));
     let companions = &mut services[0].task.companions;
     companions[0]
         .container
@@ -441,7 +435,7 @@ fn a_deploy_without_prune_drops_sidecars_once_all_have_ended() {
 #[test]
 fn only_a_broken_sidecar_fails_a_rollout() {
     for (has_failed, wanted) in [(false, UpdateState::Completed), (true, UpdateState::Paused)] {
-        let (mut sim, mut services) = (sim(), with_independent_sidecar("a"));
+        let (mut sim, mut services) = (Sim::new(2), with_independent_sidecar("a"));
         services[0].update.monitor = Some(std::time::Duration::from_secs(60));
         up(&mut sim, &services);
         services[0].task.container.image = "b".into();
@@ -454,7 +448,7 @@ fn only_a_broken_sidecar_fails_a_rollout() {
 
 #[test]
 fn the_warning_names_a_failed_sidecar_before_a_completed_one() {
-    let (mut sim, mut services) = (sim(), with_independent_sidecar("a"));
+    let (mut sim, mut services) = (Sim::new(2), with_independent_sidecar("a"));
     let mut seed = services[0].task.companions[0].clone();
     seed.name = "seed".into();
     services[0].task.companions.push(seed);

@@ -22,11 +22,6 @@ struct Cluster {
 
 impl Cluster {
     fn new() -> Self {
-        Self::at(model::Level::FIRST_RELEASE)
-    }
-
-    /// A cluster whose nodes know this level (format version).
-    fn at(level: model::Level) -> Self {
         let mut cluster = Self {
             state: State::new(),
             ids: Counter::default(),
@@ -35,7 +30,7 @@ impl Cluster {
             availability: Availability::Active,
             ..ClusterRequest::default()
         };
-        request.description.level = level;
+        request.description.level = model::Level::OURS;
         let made = admit::init_cluster(&cluster.state, &request, NodeId(1), START, &mut cluster.ids);
         cluster.commit(made);
         cluster
@@ -280,7 +275,7 @@ fn predefined_networks_of_docker_are_refused_with_an_alternative() {
 
 #[test]
 fn an_update_without_a_change_is_remembered_until_the_next_change() {
-    let mut cluster = Cluster::at(model::Level::OURS);
+    let mut cluster = Cluster::new();
     let mut spec = service("web");
     let made = cluster.create(spec.clone());
     let Key::Service(id) = cluster.commit(made).keys[0] else {
@@ -302,7 +297,7 @@ fn an_update_without_a_change_is_remembered_until_the_next_change() {
 
 #[test]
 fn an_update_that_only_adds_or_drops_defaults_is_stored_without_a_revision() {
-    let mut cluster = Cluster::at(model::Level::DOCKER_MODEL);
+    let mut cluster = Cluster::new();
     let mut spec = service("web");
     let made = cluster.create(spec.clone());
     cluster.commit(made);
@@ -451,25 +446,8 @@ fn a_rollback_restores_the_ports_and_is_refused_if_they_are_in_use() {
 }
 
 #[test]
-fn objects_of_a_possible_rollback_cannot_be_removed_at_an_older_level() {
-    let mut cluster = Cluster::new();
-    for name in ["old", "new"] {
-        let made = cluster.config(name);
-        cluster.commit(made);
-    }
-    let made = cluster.create(with_config("web", "old"));
-    cluster.commit(made);
-    let made = admit::update_service(&cluster.state, "web", None, with_config("web", "new"), START);
-    cluster.commit(made);
-    let refused =
-        admit::remove_unused(&cluster.state, crate::Kind::Config, &["old".into()]).expect_err("still in use");
-    assert_eq!(refused.kind(), RefusalKind::InUse);
-    assert!(refused.to_string().contains("service web"), "{refused}");
-}
-
-#[test]
 fn a_replaced_config_loses_its_name_and_stays_for_a_rollback() {
-    let mut cluster = Cluster::at(model::Level::DOCKER_MODEL);
+    let mut cluster = Cluster::new();
     for name in ["old", "new"] {
         let made = cluster.config(name);
         cluster.commit(made);
@@ -592,28 +570,17 @@ fn stop_after_has_bounds() {
 }
 
 #[test]
-fn a_stop_after_time_that_is_short_for_this_cluster_gives_a_warning() {
+fn stop_after_with_the_order_start_first_gives_a_warning() {
     let mut cluster = Cluster::new();
-    let mut slow = (**cluster.state.cluster().expect("made")).clone();
-    slow.heartbeat = Duration::from_secs(5);
-    let mut node = (**cluster.state.node(NodeId(1)).expect("made")).clone();
-    for (level, seconds, order, parts) in [
-        (7, 29, UpdateOrder::StopFirst, &["six heartbeats (30s)"][..]),
-        (8, 29, UpdateOrder::StopFirst, &[]),
-        (7, 30, UpdateOrder::StopFirst, &[]),
-        (7, 30, UpdateOrder::StartFirst, &["start-first runs two"]),
+    for (order, parts) in [
+        (UpdateOrder::StopFirst, &[][..]),
+        (UpdateOrder::StartFirst, &["start-first runs two"]),
     ] {
-        node.description.level = model::Level::new(level);
-        let objects = [
-            Object::Cluster(slow.clone().into()),
-            Object::Node(node.clone().into()),
-        ];
-        cluster.state = State::from_objects(1, objects);
         let mut spec = service("web");
-        spec.task.on_disconnect = OnDisconnect::StopAfter(Duration::from_secs(seconds));
+        spec.task.on_disconnect = OnDisconnect::StopAfter(Duration::from_secs(30));
         spec.update.order = order;
         let warnings = cluster.create(spec).expect("allowed").warnings;
-        assert_eq!(warnings.len(), parts.len(), "{seconds} s: {warnings:?}");
+        assert_eq!(warnings.len(), parts.len(), "{warnings:?}");
         let all = warnings.join(" ");
         assert!(parts.iter().all(|p| all.contains(p)), "{all}");
     }
@@ -622,7 +589,7 @@ fn a_stop_after_time_that_is_short_for_this_cluster_gives_a_warning() {
 #[test]
 fn a_spread_over_an_unknown_key_gives_a_warning() {
     for (key, is_unknown) in [("zone", true), ("node.labels.zone", false), ("node.role", false)] {
-        let mut cluster = Cluster::at(model::Level::UNKNOWN_SPREAD);
+        let mut cluster = Cluster::new();
         let mut spec = service("web");
         spec.task.placement.spread = vec![key.into()];
         let warnings = cluster.create(spec).expect("allowed").warnings;
@@ -693,7 +660,7 @@ fn host_settings_of_a_container_are_checked_before_placement() {
         (at("/proc/meminfo"), None),
         (at("/proc/sys"), Some("outside /proc")),
         (privileges, None),
-        (options(|o| o.privileged = true), Some("E_LEVEL")),
+        (options(|o| o.privileged = true), None),
         (options(|o| o.cpu_shares = 1), Some("the CPU weight 1 ")),
         (
             options(|o| o.ipc = "container:db".parse().unwrap()),
@@ -715,17 +682,11 @@ fn host_settings_of_a_container_are_checked_before_placement() {
 }
 
 #[test]
-fn below_its_level_apparmor_unconfined_is_ignored_and_a_profile_is_refused() {
-    // The level, the wanted profile, and the stored one; absent: the request is refused.
-    for (level, profile, stored) in [
-        (4, "unconfined", Some("")),
-        (4, "own", None),
-        (5, "unconfined", Some("unconfined")),
-        (5, "own", Some("own")),
-    ] {
+fn the_apparmor_profile_of_a_service_is_stored() {
+    for profile in ["unconfined", "own"] {
         for is_update in [false, true] {
-            let row = format!("{level} {profile} {is_update}");
-            let (mut cluster, mut spec) = (Cluster::at(model::Level::new(level)), service("web"));
+            let row = format!("{profile} {is_update}");
+            let (mut cluster, mut spec) = (Cluster::new(), service("web"));
             spec.task.container.options.apparmor = profile.into();
             let asked = if is_update {
                 let made = cluster.create(service("web"));
@@ -734,17 +695,12 @@ fn below_its_level_apparmor_unconfined_is_ignored_and_a_profile_is_refused() {
             } else {
                 cluster.create(spec)
             };
-            let Some(stored) = stored else {
-                assert!(
-                    asked.err().is_some_and(|r| r.to_string().contains("E_LEVEL")),
-                    "{row}"
-                );
-                continue;
-            };
-            let warnings = cluster.commit(asked).warnings.concat();
-            assert_eq!(warnings.contains("AppArmor"), stored != profile, "{row}");
+            assert!(
+                !cluster.commit(asked).warnings.concat().contains("AppArmor"),
+                "{row}"
+            );
             let found = cluster.state.services().next().unwrap();
-            assert_eq!(found.spec.task.container.options.apparmor, stored, "{row}");
+            assert_eq!(found.spec.task.container.options.apparmor, profile, "{row}");
         }
     }
 }
@@ -758,7 +714,7 @@ fn a_swap_limit_needs_a_memory_limit() {
         spec
     };
     let said = |memory| {
-        let made = Cluster::at(model::Level::OURS).create(with(memory));
+        let made = Cluster::new().create(with(memory));
         made.map_err(|refusal| refusal.to_string())
     };
     assert!(said(64 << 20).is_ok());
@@ -869,40 +825,37 @@ impl Cluster {
 
 #[test]
 fn no_stack_takes_over_an_object_of_another_stack() {
-    for level in [model::Level::FIRST_RELEASE, model::Level::OWNERS] {
-        for kind in ["service", "network", "secret", "config", "volume"] {
-            let mut cluster = Cluster::at(level);
-            let made = cluster.deploy(stack_with("shop", kind));
-            cluster.commit(made);
-            let refused = cluster.deploy(stack_with("shop_db", kind)).expect_err(kind);
-            let wanted = format!("{kind} shop_db_main, which belongs to stack shop:");
-            assert!(refused.to_string().contains(&wanted), "{refused}");
-            let again = cluster.deploy(stack_with("shop", kind)).expect(kind);
-            assert_eq!(again.changes[0].verdict, StackVerdict::Unchanged, "{kind}");
-        }
-        let mut cluster = Cluster::at(level);
-        let made = cluster.config("shop_db_main");
+    for kind in ["service", "network", "secret", "config", "volume"] {
+        let mut cluster = Cluster::new();
+        let made = cluster.deploy(stack_with("shop", kind));
         cluster.commit(made);
-        let refused = cluster
-            .deploy(stack_with("shop", "config"))
-            .expect_err("made by hand");
-        assert!(refused.to_string().contains("belongs to no stack"), "{refused}");
+        let refused = cluster.deploy(stack_with("shop_db", kind)).expect_err(kind);
+        let wanted = format!("{kind} shop_db_main, which belongs to stack shop:");
+        assert!(refused.to_string().contains(&wanted), "{refused}");
+        let again = cluster.deploy(stack_with("shop", kind)).expect(kind);
+        assert_eq!(again.changes[0].verdict, StackVerdict::Unchanged, "{kind}");
     }
+    let mut cluster = Cluster::new();
+    let made = cluster.config("shop_db_main");
+    cluster.commit(made);
+    let refused = cluster
+        .deploy(stack_with("shop", "config"))
+        .expect_err("made by hand");
+    assert!(refused.to_string().contains("belongs to no stack"), "{refused}");
 }
 
 #[test]
 fn no_label_moves_a_service_out_of_its_stack() {
-    // The second service was created before the level was raised.
-    for level in [model::Level::OWNERS, model::Level::FIRST_RELEASE] {
-        let mut cluster = Cluster::at(level);
+    // The second service was stored without its owner.
+    for has_owner in [true, false] {
+        let mut cluster = Cluster::new();
         let made = cluster.deploy(stack_with("shop", "service"));
         let key = cluster.commit(made).keys[0];
-        let recorded = cluster.state.services().any(|s| s.owner.is_some());
-        assert_eq!(recorded, level == model::Level::OWNERS);
+        assert!(cluster.state.services().any(|s| s.owner.is_some()));
         let mut objects: Vec<Object> = cluster.state.objects().collect();
         for object in &mut objects {
-            if let Object::Cluster(settings) = object {
-                Arc::make_mut(settings).level = model::Level::OWNERS;
+            if let Object::Service(service) = object {
+                Arc::make_mut(service).owner.take_if(|_| !has_owner);
             }
         }
         cluster.state = State::from_objects(cluster.state.index(), objects);
@@ -924,7 +877,7 @@ fn no_label_moves_a_service_out_of_its_stack() {
 
 #[test]
 fn a_deploy_after_a_forced_update_or_with_another_spelling_changes_nothing() {
-    let mut cluster = Cluster::at(model::Level::OURS);
+    let mut cluster = Cluster::new();
     let mut stack = stack_with("shop", "service");
     let made = cluster.deploy(stack.clone());
     cluster.commit(made);
@@ -984,21 +937,16 @@ fn each_change_of_host_ports_reaches_the_tasks_and_so_does_its_rollback() {
 }
 
 #[test]
-fn a_driver_of_a_secret_needs_its_level() {
-    for (level, is_accepted) in [(4, false), (5, true)] {
-        let mut cluster = Cluster::at(model::Level::new(level));
-        let driver = model::spec::SecretDriver {
-            name: "vault".into(),
-            ..Default::default()
-        };
-        let spec = model::spec::SecretSpec {
-            name: "key".into(),
-            driver: Some(driver),
-            ..Default::default()
-        };
-        assert_eq!(
-            admit::create_file(&cluster.state, spec, START, &mut cluster.ids).is_ok(),
-            is_accepted
-        );
-    }
+fn a_secret_with_a_driver_needs_no_content() {
+    let mut cluster = Cluster::new();
+    let driver = model::spec::SecretDriver {
+        name: "vault".into(),
+        ..Default::default()
+    };
+    let spec = model::spec::SecretSpec {
+        name: "key".into(),
+        driver: Some(driver),
+        ..Default::default()
+    };
+    assert!(admit::create_file(&cluster.state, spec, START, &mut cluster.ids).is_ok());
 }

@@ -8,7 +8,7 @@ use ipnet::IpNet;
 use model::object::{Key, Network, NodeState, Object, Task};
 use model::spec::{EndpointMode, NetworkAttachment, NetworkSpec, STACK_LABEL, ServiceSpec, StackSpec};
 use model::task_state::TaskState;
-use model::{Level, NetworkId, NodeId};
+use model::{NetworkId, NodeId};
 
 use crate::admit::{self, Refusal};
 use crate::orchestrate::tests::{Sim, joined, node, spec};
@@ -26,13 +26,6 @@ fn dual(name: &str, subnets: &[&str]) -> NetworkSpec {
         subnets: subnets.iter().map(|s| subnet(s)).collect(),
         ..NetworkSpec::default()
     }
-}
-
-/// A cluster with nodes, at the level of the first release.
-fn dual_sim(nodes: u128) -> Sim {
-    let mut sim = Sim::new(nodes);
-    sim.write_at(Level::FIRST_RELEASE);
-    sim
 }
 
 /// Creates a network. Returns the network, or the refusal of the request.
@@ -72,7 +65,7 @@ fn in_network(name: &str, network: &str, replicas: u32) -> ServiceSpec {
 
 #[test]
 fn a_network_gets_a_subnet_for_each_family_without_a_requested_one() {
-    let mut sim = dual_sim(1);
+    let mut sim = Sim::new(1);
     let chosen = make(&mut sim, dual("chosen", &[])).unwrap();
     let [IpNet::V4(four), IpNet::V6(six)] = chosen.subnets[..] else {
         panic!("one of each, IPv4 first: {:?}", chosen.subnets);
@@ -111,7 +104,7 @@ fn a_network_gets_a_subnet_for_each_family_without_a_requested_one() {
 
 #[test]
 fn an_unusable_subnet_is_refused_with_an_alternative() {
-    let mut sim = dual_sim(1);
+    let mut sim = Sim::new(1);
     make(&mut sim, dual("known", &["fd00:1::/64"])).unwrap();
     let mut host = node(9, "h9");
     host.description.address = "[fd00:2::5]:2377".into();
@@ -191,7 +184,7 @@ fn the_pools_of_a_cluster_are_of_ipv4() {
 
 #[test]
 fn services_and_tasks_have_a_lasting_address_of_each_family() {
-    let mut sim = dual_sim(2);
+    let mut sim = Sim::new(2);
     let back = make(&mut sim, dual("back", &["10.66.0.0/24", "fd00:66::/64"])).unwrap();
     sim.create(in_network("web", "back", 3));
     let fits = |list: &[(NetworkId, IpAddr)]| {
@@ -234,7 +227,7 @@ fn services_and_tasks_have_a_lasting_address_of_each_family() {
 
 #[test]
 fn a_network_that_is_out_of_ipv6_says_so_and_heals() {
-    let mut sim = dual_sim(1);
+    let mut sim = Sim::new(1);
     // 254 addresses: one for the service, and the others for tasks.
     let full = make(&mut sim, dual("full", &["fd00:7::/120"])).unwrap();
     let made = admit::create_service(&sim.state, in_network("web", "full", 255), sim.now, &mut sim.ids);
@@ -272,7 +265,7 @@ fn a_network_that_is_out_of_ipv6_says_so_and_heals() {
 
 #[test]
 fn addresses_of_both_families_can_be_requested() {
-    let mut sim = dual_sim(2);
+    let mut sim = Sim::new(2);
     make(&mut sim, dual("back", &["10.66.0.0/24", "fd00:66::/64"])).unwrap();
     let asking = |name: &str, four: Option<&str>, six: Option<&str>| ServiceSpec {
         task: model::spec::TaskSpec {
@@ -330,7 +323,7 @@ fn addresses_of_both_families_can_be_requested() {
 
 #[test]
 fn a_subnet_of_ipv6_is_kept_from_others_until_the_last_task_in_it_has_ended() {
-    let mut sim = dual_sim(1);
+    let mut sim = Sim::new(1);
     make(&mut sim, dual("back", &["fd00:66::/64"])).unwrap();
     sim.create(in_network("web", "back", 1));
     let gone = admit::remove_services(&sim.state, &["web".into()]);
@@ -353,7 +346,7 @@ fn a_subnet_of_ipv6_is_kept_from_others_until_the_last_task_in_it_has_ended() {
 
 #[test]
 fn a_stack_can_be_deployed_again_with_a_network_of_both_families() {
-    let mut sim = dual_sim(1);
+    let mut sim = Sim::new(1);
     let stack = |ipv6: bool, subnets: &[&str]| StackSpec {
         namespace: "shop".into(),
         networks: vec![NetworkSpec {
@@ -389,7 +382,7 @@ fn with_address(address: &str, network: &str) -> ServiceSpec {
 
 #[test]
 fn tasks_leave_the_ends_of_a_subnet_to_later_services_with_fixed_addresses() {
-    let mut sim = dual_sim(1);
+    let mut sim = Sim::new(1);
     make(&mut sim, dual("lan", &["10.80.0.0/24"])).unwrap();
     sim.create(in_network("web", "lan", 40));
     assert_eq!(sim.running().len(), 40);
@@ -402,7 +395,7 @@ fn tasks_leave_the_ends_of_a_subnet_to_later_services_with_fixed_addresses() {
 
 #[test]
 fn no_service_of_a_deploy_takes_an_address_that_a_later_one_requests() {
-    let mut sim = dual_sim(1);
+    let mut sim = Sim::new(1);
     make(&mut sim, dual("lan", &["10.80.0.0/28"])).unwrap();
     let fixed = (3..=14).map(|last| with_address(&format!("10.80.0.{last}"), "lan"));
     let stack = StackSpec {
@@ -502,7 +495,7 @@ fn told(sim: &Sim) -> model::assignment::ServiceEndpoints {
 
 #[test]
 fn a_port_is_published_on_an_ipv6_address_where_a_network_has_them() {
-    let mut sim = dual_sim(1);
+    let mut sim = Sim::new(1);
     make(&mut sim, dual("back", &[])).unwrap();
     let mut web = in_network("web", "back", 1);
     web.endpoint.ports = vec![model::spec::PortSpec {
@@ -598,13 +591,7 @@ fn old_tasks_keep_their_port_behind_a_name_and_a_chosen_number() {
             ..Default::default()
         }];
     };
-    let mut sim = dual_sim(1);
-    let mut cluster = sim.state.cluster().expect("a cluster").clone();
-    Arc::make_mut(&mut cluster).level = Level::READY_ROUTES;
-    sim.commit(Txn {
-        expect: Vec::new(),
-        actions: vec![Action::Put(Object::Cluster(cluster))],
-    });
+    let mut sim = Sim::new(1);
     make(&mut sim, dual("back", &[])).unwrap();
     let mut web = in_network("web", "back", 2);
     listen(&mut web, 8080);

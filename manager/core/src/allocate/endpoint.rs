@@ -3,10 +3,10 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use model::ServiceId;
 use model::check::{self, KnownNetwork, SpecProblem};
 use model::object::{Endpoint, NameVip, Node, Service};
 use model::spec::{Family, PortSpec, Protocol, PublishMode, STACK_LABEL, ServiceSpec};
-use model::{Level, ServiceId};
 
 use super::address::{Search, free_address};
 use super::port::free_port;
@@ -88,8 +88,7 @@ fn holder<'a>(
     if port.published == 0 {
         return None;
     }
-    let clash =
-        |other: &Service, p: &PortSpec| check::ports_clash((&other.spec, p), (spec, port), state.level());
+    let clash = |other: &Service, p: &PortSpec| check::ports_clash((&other.spec, p), (spec, port));
     // During a rollout, tasks with the old spec still hold their host ports.
     let by_tasks = |s: &Service| {
         let mut tasks = state
@@ -99,7 +98,7 @@ fn holder<'a>(
         let each = || s.endpoint.ports.iter().any(|p| p.published == 0);
         (s.is_between_specs() || each()) && tasks.any(|t| t.host_ports.iter().any(|p| clash(s, p)))
     };
-    let keeps = |s: &Service| s.id != id && !leaves_ports_to(state, s, spec);
+    let keeps = |s: &Service| s.id != id && s.holds_ports() && !s.is_ended_one_off();
     port_rivals(state, spec, port)
         .into_iter()
         .find(|s| keeps(s))
@@ -117,14 +116,6 @@ fn are_related(one: &ServiceSpec, other: &ServiceSpec) -> bool {
     one == other
 }
 
-/// Whether `spec` may publish the ports of `holder`. At the lower level, only a service and its jobs take turns.
-fn leaves_ports_to(state: &State, holder: &Service, spec: &ServiceSpec) -> bool {
-    let (level, has_ended) = (state.level(), holder.is_ended_one_off());
-    !holder.holds_ports(level)
-        || (has_ended && level >= Level::FREED_PORTS)
-        || ((holder.is_stopped || has_ended) && level >= Level::LENT_PORTS && are_related(&holder.spec, spec))
-}
-
 /// Whether nodes publish a port of a service. The tasks of a stopped one can finish their requests, unless the port is taken.
 pub(crate) fn is_published(state: &State, service: &Service, port: &PortSpec) -> bool {
     let is_ending = || {
@@ -133,7 +124,7 @@ pub(crate) fn is_published(state: &State, service: &Service, port: &PortSpec) ->
             .any(|t| t.has_started() && !t.status.state.is_terminal())
     };
     !service.is_ended_one_off()
-        && (service.holds_ports(state.level())
+        && (service.holds_ports()
             || (is_ending() && holder(state, &service.spec, service.id, port).is_none()))
 }
 
@@ -144,7 +135,7 @@ pub(crate) fn port_rivals<'a>(
     port: &PortSpec,
 ) -> Vec<&'a Arc<Service>> {
     let is_rival = |other: &&Arc<Service>| {
-        let clashes = |p: &PortSpec| check::ports_clash((&other.spec, p), (spec, port), state.level());
+        let clashes = |p: &PortSpec| check::ports_clash((&other.spec, p), (spec, port));
         port.published != 0 && other.spec.name != spec.name && other.endpoint.ports.iter().any(clashes)
     };
     state.services_at_port(port.published).filter(is_rival).collect()
@@ -157,7 +148,7 @@ pub(crate) fn check_ports_free(state: &State, service: &Service) -> Result<(), E
             return Err(taken(state, &service.spec, port, user, true));
         }
         if port.mode == PublishMode::Ingress
-            && !service.holds_ports(state.level())
+            && !service.holds_ports()
             && let Some(last) = state
                 .tasks_of_service(service.id)
                 .max_by_key(|t| t.meta.created_at)
@@ -187,19 +178,18 @@ fn taken(
 ) -> EndpointError {
     let mut tasks = state.tasks_of_service(holder.id).peekable();
     let has_exited = tasks.peek().is_some() && tasks.all(|t| t.status.state.is_terminal());
-    let stop_frees = state.level() >= Level::FREED_PORTS && holder.spec.labels.contains_key(STACK_LABEL);
+    let stop_frees = holder.spec.labels.contains_key(STACK_LABEL);
     EndpointError::Taken {
         service: spec.name.clone(),
         port: port.published,
         protocol: port.protocol,
         holder: holder.spec.name.clone(),
-        way_out: match (takes_turns, holder.is_stopped || holder.is_ended_one_off()) {
-            (_, false) if has_exited && stop_frees => {
-                "it has exited, but keeps its ports until `rswarm compose stop SERVICE` in its project. Run that, or choose another port"
-            }
-            (true, false) => "stop it first, or choose another port",
-            (_, true) => "raise the feature level with `rswarm swarm update --level newest`",
-            (false, false) => "choose another port",
+        way_out: if has_exited && stop_frees {
+            "it has exited, but keeps its ports until `rswarm compose stop SERVICE` in its project. Run that, or choose another port"
+        } else if takes_turns {
+            "stop it first, or choose another port"
+        } else {
+            "choose another port"
         },
     }
 }
@@ -242,7 +232,7 @@ pub(crate) fn check_unused(state: &State, spec: &ServiceSpec, have: &Endpoint) -
         .iter()
         .filter(|p| p.mode == PublishMode::Ingress);
     for port in all {
-        let covers = |p: &PortSpec| p.mode == port.mode && p.collides(port, state.level());
+        let covers = |p: &PortSpec| p.mode == port.mode && p.collides(port);
         if have.ports.iter().any(covers) {
             continue;
         }
@@ -279,7 +269,7 @@ pub(crate) fn endpoint(
         return Err(EndpointError::Invalid(problem));
     }
     // A stopped service is checked at its start.
-    let holds_ports = state.service(id).is_none_or(|own| own.holds_ports(state.level()));
+    let holds_ports = state.service(id).is_none_or(|own| own.holds_ports());
     for port in &ports {
         check_not_of_cluster(state, spec, port)?;
         if holds_ports && let Some(holder) = holder(state, spec, id, port) {

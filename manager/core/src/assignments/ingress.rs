@@ -211,9 +211,7 @@ impl Routing {
             ..ServiceAccess::default()
         };
         task_ports::add(&mut access, state, service, &placed);
-        if state.level() >= model::Level::LISTENING {
-            super::closed_ports::add(&mut access, service, &placed);
-        }
+        super::closed_ports::add(&mut access, service, &placed);
         authorities::add(&mut access, state, service);
         if self.handing_over.contains(&service.id) {
             authorities::add_of_takers(&mut access, state, service.id);

@@ -5,12 +5,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use model::TaskId;
 use model::assignment::{NeededPorts, PortCheck, ServiceAccess};
 use model::object::{RouteHandover, Service, Task, UpdateState};
 use model::route_ports::{CHECKED_PORTS_MAX, PortStanding, checked_ports};
 use model::spec::{Route, TaskPort};
 use model::task_state::{DesiredState, TaskState};
-use model::{Level, TaskId};
 
 use crate::network::routes::reach::RevisionRoutes;
 use crate::state::State;
@@ -30,17 +30,14 @@ pub(super) fn add(access: &mut ServiceAccess, state: &State, service: &Service, 
         .iter()
         .filter_map(|task| Some((task.id, open_ports(task)?)));
     access.open_ports = partly_open.take(PARTLY_OPEN_MAX).collect();
-    // The log has no results of probes at an older level, but a rollout needs none.
-    if state.level() >= Level::READY_ROUTES || rolls_forward(service) {
-        access.port_check = Some(PortCheck {
-            needed: needed_ports(state, service, &checked_ports(&access.routes)),
-            first_revision: if service.is_between_specs() {
-                service.spec_version
-            } else {
-                0
-            },
-        });
-    }
+    access.port_check = Some(PortCheck {
+        needed: needed_ports(state, service, &checked_ports(&access.routes)),
+        first_revision: if service.is_between_specs() {
+            service.spec_version
+        } else {
+            0
+        },
+    });
     if service.is_between_specs() {
         add_ports_of_revisions(access, service, placed);
     }
@@ -62,7 +59,7 @@ pub(super) fn add_logins(
     service: &Service,
     ports: &BTreeSet<TaskPort>,
 ) {
-    if state.level() < Level::READY_ROUTES || ports.len() > CHECKED_PORTS_MAX {
+    if ports.len() > CHECKED_PORTS_MAX {
         return;
     }
     access.login_ports.clone_from(ports);
@@ -159,7 +156,7 @@ fn add_ports_of_revisions(access: &mut ServiceAccess, service: &Service, placed:
 type PoolPorts = BTreeMap<u64, Option<TaskPort>>;
 
 /// Lets routes share a pool only if they reach each revision in the same way, and returns the pools. Nodes know a pool by the port of
-/// its routes, also those of level 6, so each further pool at one port gets a [`placeholder`].
+/// its routes, so each further pool at one port gets a [`placeholder`].
 /// With `has_other_users`, such as logins, each port has a pool already.
 fn name_pools<'a>(
     routes: impl Iterator<Item = &'a mut Route>,

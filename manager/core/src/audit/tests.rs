@@ -84,8 +84,6 @@ fn a_record_names_the_command_the_objects_and_their_changes() {
             "{record}"
         );
     }
-    sim.write_at(Level::new(Level::ACCESS.number() - 1));
-    assert_eq!(update(&mut sim, |spec| spec.task.force_update += 1), "");
 }
 
 #[test]

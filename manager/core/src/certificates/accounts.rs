@@ -3,22 +3,15 @@
 
 use model::object::{AcmeAccount, AcmeSettings, Issuers};
 
-use super::choice::keeps_spares;
 use crate::state::State;
 
 /// Maximum number of spare accounts. The one that has been unused for the longest time is dropped.
 pub(super) const SPARE_ACCOUNTS_MAX: usize = 16;
 
 /// Chooses the account for the `new` settings, before `issuers` has them. `names_kid` tells whether the request has a key id.
-pub(super) fn switch(state: &State, issuers: &mut Issuers, new: &AcmeSettings, names_kid: bool) {
+pub(super) fn switch(issuers: &mut Issuers, new: &AcmeSettings, names_kid: bool) {
     let (old, kid) = (&issuers.acme, &new.eab_kid);
     if (&old.directory, &old.eab_kid) == (&new.directory, kid) {
-        return;
-    }
-    if !keeps_spares(state) {
-        issuers
-            .account
-            .take_if(|_| !kid.is_empty() && *kid != old.eab_kid);
         return;
     }
     let all = &mut issuers.spare_accounts;
@@ -42,7 +35,7 @@ pub(super) fn switch(state: &State, issuers: &mut Issuers, new: &AcmeSettings, n
 }
 
 /// Stores an account that the authority has registered or changed. The settings may have changed during that call.
-pub(super) fn store(state: &State, issuers: &mut Issuers, mut account: AcmeAccount) {
+pub(super) fn store(issuers: &mut Issuers, account: AcmeAccount) {
     let acme = &issuers.acme;
     let is_wanted = match issuers
         .account
@@ -52,13 +45,10 @@ pub(super) fn store(state: &State, issuers: &mut Issuers, mut account: AcmeAccou
         Some(used) => used.url == account.url,
         None => account.directory == acme.directory && account.eab_kid == acme.eab_kid,
     };
-    if !keeps_spares(state) {
-        account.eab_kid.clear();
-    }
     issuers.spare_accounts.retain(|spare| spare.url != account.url);
     if is_wanted {
         (issuers.account, issuers.failure) = (Some(account), None);
-    } else if keeps_spares(state) {
+    } else {
         issuers.spare_accounts.insert(0, account);
         issuers.spare_accounts.truncate(SPARE_ACCOUNTS_MAX);
     }

@@ -7,8 +7,8 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 use std::time::Duration;
 
+use model::Timestamp;
 use model::object::{AcmeSettings, Certificate, SignedChain};
-use model::{Level, Timestamp};
 
 use crate::state::State;
 
@@ -27,10 +27,6 @@ enum ChainGrade {
     /// From an ACME authority that the leader's host does not know.
     Private,
     Trusted,
-}
-
-pub(super) fn keeps_spares(state: &State) -> bool {
-    state.level() >= Level::SPARE_CERTIFICATES
 }
 
 /// The wildcard whose certificate browsers accept for a host name. They accept none for a whole top-level domain.
@@ -97,11 +93,9 @@ impl<'a> ChainChoice<'a> {
         (self.now < self.end(signed)).then_some(grade)
     }
 
-    /// Whether a new certificate of the signer would be worse than this one, and could not become a spare one.
+    /// Whether the cluster itself signs, so that a new certificate would be worse than this one.
     pub(super) fn outdoes_signer(self, signed: &SignedChain) -> bool {
-        let is_only_trial =
-            |directory: &str| AcmeSettings::is_staging(directory) && !keeps_spares(self.state);
-        self.signer.is_none_or(is_only_trial) && self.grade(signed) > Some(ChainGrade::Local)
+        self.signer.is_none() && self.grade(signed) > Some(ChainGrade::Local)
     }
 
     /// Whether a name takes a copy of this certificate of its wildcard. `own` has those of the name.
@@ -114,9 +108,7 @@ impl<'a> ChainChoice<'a> {
                 offer.expires_at > own.expires_at
             }
         });
-        // Without spares, the copy would push out the certificate of the signer, which would then be ordered again.
-        let has_room = keeps_spares(self.state) || self.is_of_signer(offer);
-        is_progress && has_room && !offer.is_of_cluster() && self.grade(offer).is_some()
+        is_progress && !offer.is_of_cluster() && self.grade(offer).is_some()
     }
 
     /// The certificates that a name keeps, beginning with the one that it serves. `new` replaces the one from the same source.
@@ -143,9 +135,7 @@ impl<'a> ChainChoice<'a> {
             ))
         });
         let mut spares = all.split_off(all.len().min(1));
-        spares.retain(|signed| {
-            keeps_spares(self.state) && signed.directory.is_some() && self.grade(signed).is_some()
-        });
+        spares.retain(|signed| signed.directory.is_some() && self.grade(signed).is_some());
         // The certificate of the signer must stay, or it would be ordered again.
         spares.sort_by_key(|signed| !self.is_of_signer(signed));
         all.extend(spares.into_iter().take(SPARES_MAX));

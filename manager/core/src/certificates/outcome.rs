@@ -12,7 +12,7 @@ use model::object::{
 };
 
 use super::accounts;
-use super::choice::{ChainChoice, keeps_spares};
+use super::choice::ChainChoice;
 use super::dns_job::{self, DnsAction};
 use crate::admit::Admitted;
 use crate::state::volumes::maker::birth_of;
@@ -166,7 +166,7 @@ fn counted(
 ) -> AcmeFailure {
     let before = current(state, earlier).map_or(0, |earlier| earlier.count);
     let back_off = MINUTE * BACK_OFF_MINUTES[(before as usize).min(BACK_OFF_MINUTES.len() - 1)];
-    let is_refusal = failure.cause == FailureCause::Refused && keeps_spares(state);
+    let is_refusal = failure.cause == FailureCause::Refused;
     let refusals = current(state, earlier)
         .map_or(0, |earlier| earlier.refusals)
         .saturating_add(u32::from(is_refusal));
@@ -197,7 +197,7 @@ pub fn record_issuer(state: &State, outcome: &IssuerOutcome, now: Timestamp) -> 
         IssuerOutcome::Created(authority) => {
             issuers.authority.get_or_insert_with(|| authority.clone());
         }
-        IssuerOutcome::Registered(account) => accounts::store(state, issuers, account.clone()),
+        IssuerOutcome::Registered(account) => accounts::store(issuers, account.clone()),
         IssuerOutcome::Failed(failure) if failure.generation != issuers.generation => {}
         IssuerOutcome::Failed(failure) => {
             issuers
@@ -335,12 +335,11 @@ impl CertificateEdit {
         let is_stand_in = signed.is_of_cluster() && !choice.is_of_signer(signed);
         // An operator who asks for a new certificate wants it served, unless it is a trial.
         let is_demanded = certificate.is_renewal_requested && !AcmeSettings::is_staging(signed.source());
-        if choice.is_of_signer(signed) && (is_demanded || !keeps_spares(&self.scratch)) {
+        if choice.is_of_signer(signed) && is_demanded {
             (certificate.issued, certificate.spares) = (None, Vec::new());
         }
         let new = Arc::new(SignedChain {
             renew_at,
-            is_trusted: signed.is_trusted && keeps_spares(&self.scratch),
             ..signed.clone()
         });
         choice.apply(certificate, Some(&new));

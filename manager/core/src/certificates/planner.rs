@@ -91,7 +91,7 @@ impl CertificatePlanner {
         planner
     }
 
-    /// Collects the names that need a certificate. Call this after the routes or the level have changed.
+    /// Collects the names that need a certificate. Call this after the routes have changed.
     pub fn read_routes(&mut self, state: &State) {
         self.sources.automatic = automatic_names(state);
         self.stacks.clear();
@@ -122,8 +122,8 @@ impl CertificatePlanner {
         step
     }
 
-    /// Collects the certificates in the secrets of routes. Call this before the first plan, and after the routes, the secrets or the
-    /// level have changed. `read` returns the certificate of a secret if it is good for a host.
+    /// Collects the certificates in the secrets of routes. Call this before the first plan, and after the routes or the secrets
+    /// have changed. `read` returns the certificate of a secret if it is good for a host.
     pub fn read_secrets(&mut self, state: &State, read: impl Fn(&Secret, &str) -> Option<SignedChain>) {
         self.sources.read_secrets(state, read);
     }

@@ -2,15 +2,15 @@
 
 use std::time::Duration;
 
+use model::Timestamp;
 use model::access::Rights;
 use model::object::{AcmeSettings, Confidential, Kind, ObjectKind, SignedChain};
-use model::{Level, Timestamp};
 
 use super::accounts;
 use super::outcome::{admitted, edit_issuers};
 use super::sources::automatic_names;
 use super::step::back_off;
-use crate::admit::{Admitted, Refusal, RefusalKind, level};
+use crate::admit::{Admitted, Refusal, RefusalKind};
 use crate::state::{Scratch, State};
 
 /// Maximum length of a URL, an address, a key id or a key, in bytes.
@@ -88,9 +88,8 @@ fn problem(acme: &AcmeSettings) -> Option<String> {
 /// Changes the settings for ACME. Any change ends the back-off of all names.
 ///
 /// # Errors
-/// [`Refusal`] if a setting is invalid, the service for DNS-01 does not exist, or the level of the cluster is too low.
+/// [`Refusal`] if a setting is invalid, or the service for DNS-01 does not exist.
 pub fn update_acme(state: &State, changes: &AcmeChanges) -> Result<Admitted, Refusal> {
-    level::require(state, Level::ROUTES, "certificates by ACME", "lose the settings")?;
     let old = state
         .issuers()
         .map(|issuers| issuers.acme.clone())
@@ -135,7 +134,7 @@ pub fn update_acme(state: &State, changes: &AcmeChanges) -> Result<Admitted, Ref
         }
     }
     edit_issuers(&mut scratch, |issuers| {
-        accounts::switch(state, issuers, &acme, names_kid);
+        accounts::switch(issuers, &acme, names_kid);
         // The same settings again are a way to repeat a failed registration.
         if acme != old || issuers.failure.is_some() {
             issuers.generation += 1;

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use model::object::{Secret, SignedChain};
 use model::spec::RouteTls;
-use model::{Level, SecretId, Timestamp};
+use model::{SecretId, Timestamp};
 
-use super::choice::{ChainChoice, keeps_spares, wildcard_above};
+use super::choice::{ChainChoice, wildcard_above};
 use super::outcome::current;
 use crate::network::routes::secret_named;
 use crate::state::State;
@@ -23,7 +23,7 @@ pub(super) const COPY_MAX: usize = 16 * 1024;
 /// The names whose certificates the cluster gets and renews.
 pub(super) fn automatic_names(state: &State) -> BTreeSet<String> {
     let mut names = BTreeSet::from_iter(state.api().map(|api| api.host.clone()));
-    for service in state.services().filter(|_| state.level() >= Level::ROUTES) {
+    for service in state.services() {
         let routes = service.spec.effective_routes();
         let automatic = routes
             .iter()
@@ -70,11 +70,11 @@ impl CertificateSources {
             }
         }
         let mut known = std::mem::take(&mut self.given);
-        let services = state.services().filter(|_| keeps_spares(state));
-        let secrets: BTreeMap<&String, &Arc<Secret>> = (services.flat_map(|service| &service.spec.routes))
-            .filter(|route| !route.is_for_any_host())
-            .filter_map(|route| Some((&route.host, secret_named(state, route.tls_secret()?)?)))
-            .collect();
+        let secrets: BTreeMap<&String, &Arc<Secret>> =
+            (state.services().flat_map(|service| &service.spec.routes))
+                .filter(|route| !route.is_for_any_host())
+                .filter_map(|route| Some((&route.host, secret_named(state, route.tls_secret()?)?)))
+                .collect();
         for (host, secret) in secrets {
             let entry = known
                 .remove(host)

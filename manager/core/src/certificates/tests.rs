@@ -5,13 +5,13 @@ mod changes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use model::Timestamp;
 use model::access::{Rights, Role};
 use model::object::{
     AcmeAccount, AcmeChallenge, AcmeOrder, AcmeSettings, Authority, Certificate, ChallengeMethod,
     Confidential, SignedChain,
 };
 use model::spec::{Route, ServiceSpec};
-use model::{Level, Timestamp};
 
 use super::dns_job::JOB_TIME_MAX;
 use super::planner::{CALLS_MAX, FRUITLESS_MAX, LOCAL_STEPS_MAX, PACE_MAX};
@@ -704,7 +704,7 @@ fn a_stack_whose_new_names_keep_failing_waits_alone() {
 
 #[test]
 fn bad_settings_are_refused() {
-    let mut world = World::new(&[]);
+    let world = World::new(&[]);
     let text = |text: &str| Some(text.to_owned());
     let none = AcmeChanges::default;
     for (changes, part) in [
@@ -761,13 +761,6 @@ fn bad_settings_are_refused() {
         let refusal = update_acme(&world.sim.state, &changes).unwrap_err().to_string();
         assert!(refusal.contains(part), "{refusal}");
     }
-    world.sim.write_at(Level::new(4));
-    assert!(
-        update_acme(&world.sim.state, &none())
-            .unwrap_err()
-            .to_string()
-            .contains("E_LEVEL")
-    );
 }
 
 #[test]

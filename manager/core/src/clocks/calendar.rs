@@ -66,11 +66,6 @@ impl CalendarOffset {
         }
     }
 
-    /// The offset of a calendar that is not ahead of the log.
-    pub(crate) fn never_ahead(self) -> Self {
-        Self(self.0.min(0))
-    }
-
     /// The time of the calendar at the time `log` of the log.
     pub fn calendar(self, log: Timestamp) -> Timestamp {
         Timestamp(log.0.saturating_add_signed(self.0))

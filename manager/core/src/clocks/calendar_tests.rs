@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use model::Timestamp;
 use model::spec::{Concurrency, RestartCondition, Schedule, ServiceMode};
-use model::{Level, Timestamp};
 
 use crate::clocks::calendar::CalendarOffset;
 use crate::orchestrate::tests::{Sim, spec};
@@ -13,9 +13,8 @@ const MINUTE: u64 = 60_000;
 const BEGIN: u64 = 1_000_000 * MINUTE;
 
 /// A cluster with a job that runs each minute, and remembers one run.
-fn with_job(level: Level) -> Sim {
+fn with_job() -> Sim {
     let mut sim = Sim::new(1);
-    sim.write_at(level);
     sim.now = Timestamp(BEGIN + 480 * MINUTE);
     set_calendar(&mut sim, BEGIN + 1_000);
     let mut job = spec("exit", 1);
@@ -61,7 +60,7 @@ fn fired_from(sim: &mut Sim, minute: u64, minutes: u64) -> Vec<u64> {
 
 #[test]
 fn a_schedule_follows_a_calendar_that_is_set_and_fires_no_time_twice() {
-    let mut sim = with_job(Level::OURS);
+    let mut sim = with_job();
     for (name, minute, minutes, wanted) in [
         ("the log is ahead", 0, 3, vec![1, 2, 3]),
         ("the calendar leaps", 10, 1, vec![10, 11]),
@@ -75,7 +74,7 @@ fn a_schedule_follows_a_calendar_that_is_set_and_fires_no_time_twice() {
 
 #[test]
 fn many_leaps_keep_the_record_short() {
-    let mut sim = with_job(Level::OURS);
+    let mut sim = with_job();
     for minute in (1..=20).map(|leap| leap * 10) {
         assert_eq!(fired_from(&mut sim, minute, 0), [minute]);
     }
@@ -84,29 +83,16 @@ fn many_leaps_keep_the_record_short() {
 }
 
 #[test]
-fn without_the_record_a_schedule_waits_for_its_next_time() {
-    let mut sim = with_job(Level::COPIES);
-    assert_eq!(fired_from(&mut sim, 0, 1), [1]);
-    assert_eq!(fired_from(&mut sim, 4, 0), [4]);
-    assert_eq!(fired_from(&mut sim, 1, 4), [5]);
-    assert!(sim.web().job.as_ref().unwrap().fired.is_empty());
-}
-
-#[test]
-fn a_clock_that_was_a_year_ahead_for_a_moment_stops_no_schedule() {
-    for (level, gets_new_schedule) in [(Level::COPIES, false), (Level::COPIES, true), (Level::OURS, true)] {
-        let mut sim = with_job(level);
-        assert_eq!(fired_from(&mut sim, 480, 0), [480]);
-        let ahead = sim.now.0 + 365 * 24 * 60 * MINUTE;
-        set_calendar(&mut sim, ahead);
-        if gets_new_schedule {
-            sim.update(|spec| spec.schedule.as_mut().unwrap().cron = "0 * * * * *".into());
-        }
-        sim.run(6);
-        let (right, before) = (sim.now.0, sim.web().job.as_ref().unwrap().iteration);
-        set_calendar(&mut sim, right);
-        sim.run(120);
-        let runs = sim.web().job.as_ref().unwrap().iteration - before;
-        assert_eq!(runs, 2, "{level:?}, a new schedule: {gets_new_schedule}");
-    }
+fn a_schedule_that_is_set_while_the_clock_is_a_year_ahead_does_not_stop() {
+    let mut sim = with_job();
+    assert_eq!(fired_from(&mut sim, 480, 0), [480]);
+    let ahead = sim.now.0 + 365 * 24 * 60 * MINUTE;
+    set_calendar(&mut sim, ahead);
+    sim.update(|spec| spec.schedule.as_mut().unwrap().cron = "0 * * * * *".into());
+    sim.run(6);
+    let (right, before) = (sim.now.0, sim.web().job.as_ref().unwrap().iteration);
+    set_calendar(&mut sim, right);
+    sim.run(120);
+    let runs = sim.web().job.as_ref().unwrap().iteration - before;
+    assert_eq!(runs, 2);
 }

@@ -1,6 +1,5 @@
 //! The results of deploys, alone and when they meet.
 
-use model::Level;
 use model::object::DeployResult::{Failed, Paused, RolledBack, Running, Succeeded, Superseded};
 use model::spec::{FailureAction, RestartCondition, ServiceMode, StackSpec};
 
@@ -9,9 +8,8 @@ use crate::admit::{self, Steer};
 use crate::orchestrate::tests::{Sim, spec};
 
 /// Takes the steps of a script. A word that is no command deploys that image.
-fn after(level: Level, script: &str) -> Sim {
+fn after(script: &str) -> Sim {
     let mut sim = Sim::new(2);
-    sim.write_at(level);
     let (mut replicas, mut action, mut is_job) = (2, FailureAction::Pause, false);
     for step in script.split(' ') {
         let (state, now) = (sim.state.clone(), sim.now);
@@ -81,7 +79,7 @@ fn each_revision_gets_its_own_result() {
         ("a wait b pause wait resume wait", &[Succeeded, Succeeded]),
     ];
     for (script, wanted) in rows {
-        let sim = after(Level::OURS, script);
+        let sim = after(script);
         let results = &sim.state.stack("shop").unwrap().results;
         assert_eq!(
             Vec::from_iter(results.iter().map(|r| r.result)),
@@ -89,8 +87,6 @@ fn each_revision_gets_its_own_result() {
             "{script}"
         );
     }
-    let older = after(Level::RELEASES, "a wait");
-    assert!(older.state.stack("shop").unwrap().results.is_empty());
 }
 
 #[test]
@@ -119,7 +115,7 @@ fn a_continued_revision_opens_its_result_again() {
 
 #[test]
 fn the_history_names_versions_and_replicas() {
-    let sim = after(Level::OURS, "app:1.4 three app:1.5");
+    let sim = after("app:1.4 three app:1.5");
     let stack = sim.state.stack("shop").unwrap();
     let changes = crate::stacks::changes_by_revision(&sim.state, stack);
     assert_eq!(

@@ -89,9 +89,9 @@ impl Inventory {
 mod tests {
     use std::collections::BTreeSet;
 
+    use model::Timestamp;
     use model::object::Object;
     use model::spec::{ServiceMode, ServiceSpec};
-    use model::{Level, Timestamp};
 
     use super::*;
     use crate::admit::{Pinning, ResolveImage};
@@ -205,9 +205,9 @@ mod tests {
     #[test]
     fn an_upgrade_replaces_no_task_and_emulation_stays_possible() {
         let (mut sim, all) = mixed();
-        sim.write_at(Level::new(5));
-        sim.create(pinned(&sim, &all, spec("built:1", 2)));
-        sim.write_at(Level::OURS);
+        let mut stored = pinned(&sim, &all, spec("built:1", 2));
+        stored.task.placement.image_architecture.clear();
+        sim.create(stored);
         let again = pinned(&sim, &all, spec("built:1", 2));
         sim.update(|web| *web = again);
         assert_eq!(sim.web().spec.task.placement.image_architecture, "");

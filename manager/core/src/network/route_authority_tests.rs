@@ -1,8 +1,10 @@
 //! Each task is checked with the version of the `ca` that its revision has.
 
+use std::sync::Arc;
+
 use model::assignment::ServiceEndpoints;
 use model::spec::{Route, SecretSpec, ServiceSpec, StackSpec, TaskPort, TaskTls};
-use model::{Level, NodeId, TaskId};
+use model::{NodeId, TaskId};
 
 use crate::orchestrate::tests::{Sim, spec};
 use crate::{admit, assignments};
@@ -65,6 +67,17 @@ fn live(sim: &Sim) -> Vec<TaskId> {
     sim.live("s_web").iter().map(|task| task.id).collect()
 }
 
+/// Gives the services the form of stored ones whose routes record no version.
+fn forget_versions(sim: &mut Sim) {
+    sim.edit_stored_services(|service| {
+        let specs = std::iter::once(&mut service.spec).chain(&mut service.previous_spec);
+        let earlier = (service.history.iter_mut()).map(|revision| &mut Arc::make_mut(revision).spec);
+        for spec in specs.chain(earlier) {
+            (Arc::make_mut(spec).authorities_mut()).for_each(|tls| tls.ca_version = None);
+        }
+    });
+}
+
 fn steer(sim: &mut Sim, how: admit::Steer) {
     let decision = admit::steer_rollout(&sim.state, "s_web", None, how, sim.now);
     sim.admit(decision);
@@ -125,7 +138,6 @@ fn the_tasks_of_a_removed_service_keep_their_authority_in_a_handover() {
 #[test]
 fn a_route_without_a_version_trusts_both_contents_until_its_rollout_is_complete() {
     let mut sim = Sim::new(2);
-    sim.write_at(Level::READY_ROUTES);
     for (image, authority, wanted) in [
         ("a", '1', "1"),
         ("a", '2', "2"),
@@ -134,6 +146,7 @@ fn a_route_without_a_version_trusts_both_contents_until_its_rollout_is_complete(
         ("b", '4', "4"),
     ] {
         deploy(&mut sim, &[&service("s_web", image)], authority);
+        forget_versions(&mut sim);
         assert_eq!(trusted(&sim), wanted, "{image} {authority}");
         let access = assignments::endpoints(&sim.state, sim.state.services().next().unwrap()).access;
         let for_new_tasks = access
@@ -154,10 +167,9 @@ fn a_route_without_a_version_trusts_both_contents_until_its_rollout_is_complete(
 fn the_first_deploy_that_records_a_version_keeps_the_tasks_or_their_trust() {
     for (image, authority) in [("a", '1'), ("unready", '2')] {
         let mut sim = Sim::new(2);
-        sim.write_at(Level::READY_ROUTES);
         deploy(&mut sim, &[&service("s_web", "a")], '1');
         let first = live(&sim);
-        sim.write_at(Level::AUTHORITY_VERSIONS);
+        forget_versions(&mut sim);
         deploy(&mut sim, &[&service("s_web", image)], authority);
         assert!(trusted(&sim).contains('1'), "{image}");
         assert_eq!(live(&sim) == first, authority == '1', "{image}");

@@ -11,7 +11,7 @@ use model::spec::{
     StackSpec, TaskPort, TaskTls,
 };
 use model::task_state::{DesiredState, TaskState};
-use model::{Level, NodeId, TaskId};
+use model::{NodeId, TaskId};
 
 use crate::orchestrate::tests::{Sim, image, spec};
 use crate::txn::{Action, Change, Changes, Txn};
@@ -126,11 +126,11 @@ fn a_route_stays_with_its_old_tasks_until_the_new_service_is_ready() {
 
 #[test]
 fn a_handover_outlasts_the_deadline_and_keeps_no_task_that_is_private_or_in_the_way() {
-    type Row = (&'static str, fn(&mut Sim, &mut ServiceSpec), &'static str);
-    let rows: [Row; 5] = [
+    type Row = (&'static str, fn(&mut ServiceSpec), &'static str);
+    let rows: [Row; 4] = [
         (
             "maintenance",
-            |_, s| {
+            |s| {
                 s.routes[0].rules.maintenance = Some(Maintenance {
                     page: String::new(),
                     except: Vec::new(),
@@ -138,18 +138,17 @@ fn a_handover_outlasts_the_deadline_and_keeps_no_task_that_is_private_or_in_the_
             },
             "s_b 0",
         ),
-        ("a usual task", |_, _| {}, "s_a 2"),
+        ("a usual task", |_| {}, "s_a 2"),
         (
             "a private route",
-            |_, s| s.routes[0].allow = vec!["10.0.0.0/8".parse().unwrap()],
+            |s| s.routes[0].allow = vec!["10.0.0.0/8".parse().unwrap()],
             "s_b 0",
         ),
-        ("ports of the host", |_, s| s.task.host_network = true, "s_b 0"),
-        ("an older level", |sim, _| sim.write_at(Level::ROUTES), "s_b 0"),
+        ("ports of the host", |s| s.task.host_network = true, "s_b 0"),
     ];
     for (name, edit, wanted) in rows {
         let (mut sim, mut old) = (Sim::new(2), routed("s_a", "a", &[8080]));
-        edit(&mut sim, &mut old);
+        edit(&mut old);
         deploy(&mut sim, vec![old]);
         deploy(&mut sim, vec![routed("s_b", "unready", &[80])]);
         assert_eq!(answering(&sim), wanted, "{name}");
@@ -886,16 +885,6 @@ fn the_removal_of_a_service_names_the_routes_that_ask_it() {
             .concat()
             .contains("ask service pages for an error page")
     );
-}
-
-#[test]
-fn at_an_older_level_only_a_rollout_checks_ports() {
-    let mut sim = Sim::new(1);
-    sim.write_at(Level::ROUTES);
-    sim.create(routed("web", "a", &[0]));
-    assert_eq!(access(&sim).port_check, None);
-    sim.update(image("b"));
-    assert_eq!(access(&sim).port_check.unwrap().needed, NeededPorts::All);
 }
 
 #[test]

@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
+use model::NodeId;
 use model::assignment::{AssignmentSet, ServiceAccess};
 use model::object::{Kind, Node, Object, PortInUse, UpdateState};
 use model::spec::{
     Dependency, DependencyCondition, ErrorPage, PageSource, PortSpec, Protocol, PublishMode,
     ROUTE_HOST_LABEL, Route, RouteAuth, RouteProtocol, RouteTls, SecretSpec, ServiceSpec, StackSpec, TaskTls,
 };
-use model::{Level, NodeId};
 
 use crate::admit::{self, Admitted, ClusterChanges, Refusal, Steer};
 use crate::assignments::{self, IngressDiffs};
@@ -167,38 +167,21 @@ fn a_service_is_refused_if_the_cluster_cannot_serve_it() {
         edit(&mut spec);
         assert_answer(create(&mut sim, spec), wanted);
     }
-    let mut old = Sim::new(1);
-    old.write_at(Level::new(4));
-    assert_answer(create(&mut old, routed("web", &["web.test"])), "E_LEVEL");
-    let closed = ServiceSpec {
-        allow_from: Some(Vec::new()),
-        ..routed("db", &[])
-    };
-    assert_answer(create(&mut old, closed), "E_LEVEL");
-    assert_answer(constrain(&old, "node.hostname==n1"), "E_LEVEL");
 }
 
 #[test]
-fn the_keys_of_a_route_need_their_level_and_what_they_name() {
+fn the_keys_of_a_route_need_what_they_name() {
     fn page(route: &mut Route, url: &str) {
         let (statuses, source) = (vec![404..=404, 500..=599], PageSource::Url(url.into()));
         route.rules.error_pages.push(ErrorPage { statuses, source });
     }
-    type Row = (u32, fn(&mut Route), &'static str);
-    let rows: [Row; 8] = [
-        (5, |r| r.rules.compress = true, "E_LEVEL"),
-        (5, |r| r.host = "*".into(), "E_LEVEL"),
-        (5, |r| r.protocol = RouteProtocol::Tcp, "E_LEVEL"),
-        (6, |r| (r.host, r.exact) = ("web.test".into(), true), ""),
-        (6, |r| r.redirect_to = "new.test/x".into(), "in a circle"),
-        (6, |r| page(r, "http://web/{status}"), ""),
+    type Row = (fn(&mut Route), &'static str);
+    let rows: [Row; 5] = [
+        (|r| (r.host, r.exact) = ("web.test".into(), true), ""),
+        (|r| r.redirect_to = "new.test/x".into(), "in a circle"),
+        (|r| page(r, "http://web/{status}"), ""),
+        (|r| page(r, "http://pages"), "an error page names service pages"),
         (
-            6,
-            |r| page(r, "http://pages"),
-            "an error page names service pages",
-        ),
-        (
-            6,
             |r| {
                 r.task_tls = Some(TaskTls {
                     ca_secret: "ca".into(),
@@ -208,9 +191,8 @@ fn the_keys_of_a_route_need_their_level_and_what_they_name() {
             "secret ca not found",
         ),
     ];
-    for (level, edit, wanted) in rows {
+    for (edit, wanted) in rows {
         let mut sim = Sim::new(1);
-        sim.write_at(Level::new(level));
         sim.create(routed("web", &["web.test"]));
         let mut spec = routed("new", &["new.test"]);
         edit(&mut spec.routes[0]);
@@ -304,7 +286,6 @@ fn a_change_of_routes_is_a_revision_that_replaces_no_task() {
 #[test]
 fn a_rollout_sends_each_task_to_its_own_port_and_an_abort_takes_no_foreign_route() {
     let mut sim = Sim::new(2);
-    sim.write_at(Level::ROUTES);
     sim.create(routed("web", &["a.test", "old.test"]));
     sim.update(|s| {
         image("b")(s);
@@ -373,13 +354,6 @@ fn the_settings_for_a_balancer_are_checked() {
     assert!(warnings(0).contains("passes TCP") && warnings(1).is_empty());
     sim.create(publishing("web", 80, PublishMode::Ingress));
     assert_answer(balance(&sim, 0, "", "/up"), "E_PORT_IN_USE");
-    let mut cluster = (**sim.state.cluster().unwrap()).clone();
-    cluster.level = Level::ROUTES;
-    sim.commit(Txn {
-        actions: vec![Action::Put(Object::Cluster(Arc::new(cluster)))],
-        ..Txn::default()
-    });
-    assert_answer(balance(&sim, 1, "", ""), "E_LEVEL");
 }
 
 #[test]

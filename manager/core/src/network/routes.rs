@@ -226,7 +226,7 @@ fn check_together(before: &State, after: &State, changed: &[ServiceId]) -> Resul
 
 /// Checks that no service or program takes the ports of a proxy in `after`, unless it does so in `before`.
 pub(crate) fn check_ports(before: &State, after: &State) -> Result<(), RouteError> {
-    let conflicts = new_port_conflicts(before, after, &|service| service.holds_ports(after.level()));
+    let conflicts = new_port_conflicts(before, after, &Service::holds_ports);
     conflicts.into_values().next().map_or(Ok(()), Err)
 }
 
@@ -270,8 +270,7 @@ fn port_conflicts(state: &State, counts: &dyn Fn(&Service) -> bool) -> BTreeMap<
             let may_run_there =
                 |node: &&Node| constraint::all_hold(node, &service.spec.task.placement.constraints);
             let takes = |p: &PortSpec| {
-                p.collides(&needed, state.level())
-                    && (p.mode == PublishMode::Ingress || nodes.iter().any(may_run_there))
+                p.collides(&needed) && (p.mode == PublishMode::Ingress || nodes.iter().any(may_run_there))
             };
             if counts(service) && service.spec.endpoint.ports.iter().any(takes) {
                 let (key, service) = (Key::Service(service.id), service.spec.name.clone());

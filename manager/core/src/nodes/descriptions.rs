@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ipnet::IpNet;
+use model::NodeId;
 use model::object::{NodeDescription, NodeVolumes, PortInUse, ReportedVolume, VolumeContent};
-use model::{Level, NodeId};
 
 use crate::state::State;
 use crate::state::volumes::owner;
@@ -47,14 +47,12 @@ impl DescriptionChanges {
         self.short_disks.remove(&node);
     }
 
-    /// Returns the nodes whose description must change, with the new description. Fields that older managers would lose
-    /// are left out.
+    /// Returns the nodes whose description must change, with the new description.
     pub fn review(&mut self, state: &State) -> Vec<(NodeId, NodeDescription)> {
         self.ports.retain(|id, _| state.node(*id).is_some());
         self.routes.retain(|id, _| state.node(*id).is_some());
         self.short_disks.retain(|id, _| state.node(*id).is_some());
         self.volumes.retain(|id, _| state.node(*id).is_some());
-        let level = state.level();
         let nodes: BTreeSet<NodeId> = self
             .ports
             .keys()
@@ -66,38 +64,27 @@ impl DescriptionChanges {
         let change = |id: NodeId| {
             let known = &state.node(id)?.description;
             let ports = self.ports.get(&id).unwrap_or(&known.ports_in_use);
-            let routes = self.routes.get(&id).filter(|_| level >= Level::HOST_ROUTES);
-            let routes = routes.unwrap_or(&known.routes);
-            // A manager of level 3 would see no change, and so give the node another version than the other managers.
-            let is_short = self
-                .short_disks
-                .get(&id)
-                .filter(|_| level >= Level::FIRST_RELEASE);
-            let is_short = *is_short.unwrap_or(&known.disk_is_short);
+            let routes = self.routes.get(&id).unwrap_or(&known.routes);
+            let is_short = *self.short_disks.get(&id).unwrap_or(&known.disk_is_short);
             // A home does not change its node's description, so a node with many volumes writes little to the log.
             let is_unknown = |(name, volume): &(&String, &ReportedVolume)| {
                 let is_news = match volume.content {
                     VolumeContent::Files => state
                         .volume(name)
-                        .is_none_or(|v| v.home != Some(id) || owner::is_pending(state, v)),
-                    VolumeContent::Mount => true,
-                    VolumeContent::Unwritten { .. } => level >= Level::UNWRITTEN,
+                        .is_none_or(|v| v.home != Some(id) || owner::is_pending(v)),
+                    VolumeContent::Mount | VolumeContent::Unwritten { .. } => true,
                 };
                 is_news && !state.is_deleting(id, name)
             };
-            let volumes = self.volumes.get(&id).filter(|_| level >= Level::HOMES);
-            let volumes = volumes.unwrap_or(&known.volumes).iter().filter(is_unknown);
-            let storable = |(name, volume): (&String, &ReportedVolume)| {
-                let owner = volume.owner.clone().filter(|_| level >= Level::VOLUME_OWNERS);
-                (
-                    name.clone(),
-                    ReportedVolume {
-                        content: volume.content,
-                        owner,
-                    },
-                )
-            };
-            let volumes: NodeVolumes = volumes.map(storable).collect();
+            let volumes = self
+                .volumes
+                .get(&id)
+                .unwrap_or(&known.volumes)
+                .iter()
+                .filter(is_unknown);
+            let volumes: NodeVolumes = volumes
+                .map(|(name, volume)| (name.clone(), volume.clone()))
+                .collect();
             let is_other = (ports, is_short) != (&known.ports_in_use, known.disk_is_short)
                 || volumes != known.volumes
                 || *routes != known.routes;
@@ -129,10 +116,7 @@ mod tests {
             address: None,
             program: "sshd".into(),
         };
-        let mut sim = Sim::new(1);
-        let state = sim.state.clone();
-        sim.write_at(Level::new(3));
-        let older = sim.state;
+        let state = Sim::new(1).state;
         let mut told = DescriptionChanges::default();
         assert!(told.review(&state).is_empty());
         told.ports(NodeId(1), [].into());
@@ -147,10 +131,6 @@ mod tests {
         assert_eq!(changed.hostname, "n1");
         told.disk(NodeId(1), true);
         assert!(told.review(&state).remove(0).1.disk_is_short);
-        assert!(
-            !told.review(&older).remove(0).1.disk_is_short,
-            "an older manager would lose it"
-        );
         told.forget(NodeId(1));
         assert!(told.review(&state).is_empty());
     }

@@ -419,7 +419,7 @@ mod tests {
             ("a learner", &[&[1, 2, 4]], &[(2, true, 2, 9), (4, true, 2, 9)], None),
             ("two of five", &[five], &[(2, true, 2, 9)], None),
             ("a silent voter may come first", &[five], &[(2, true, 2, 9), (4, true, 2, 8)], Some(1)),
-            ("an older release has no opinion to offer", &[five], &[(2, true, 2, 9), (4, true, 2, 8), (5, false, 0, 0)], Some(0)),
+            ("a voter that has an empty log and hears the leader", &[five], &[(2, true, 2, 9), (4, true, 2, 8), (5, false, 0, 0)], Some(0)),
             ("a quorum of one set only", &[three, &[1, 4, 5]], &[(2, true, 2, 9), (4, true, 2, 8)], None),
         ];
         for (name, voters, others, wanted) in rows {

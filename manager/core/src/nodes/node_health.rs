@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use model::object::{Node, NodeState, NodeStatus};
-use model::{Level, NodeId, Timestamp};
+use model::{NodeId, Timestamp};
 
 use crate::state::State;
 use silent_daemons::{HostProbes, patience};
@@ -331,9 +331,6 @@ impl HeartbeatMonitor {
         period: Duration,
         now: Timestamp,
     ) -> Vec<(NodeId, String)> {
-        if state.level() < Level::SILENT_DAEMONS {
-            return Vec::new();
-        }
         let is_late = |node: &Node| match self.heard.get(&node.id) {
             _ if node.status.is_silent() => node.status.host_answers,
             Some(heard) => now.since(heard.at) >= heard.period * 6 / 5,
@@ -405,7 +402,7 @@ impl HeartbeatMonitor {
                 let left = (self.awaited_since(node.id) + period * MUTE_BEATS).since(now);
                 due = due.map(|due| due.min(silent.saturating_add(left)));
             }
-            let host_answers = self.host_answers(state, node, period, now);
+            let host_answers = self.host_answers(node, period, now);
             let has_lost_its_host = known.host_answers && host_answers == Some(false);
             if !has_lost_its_host && due.is_none_or(|due| silent < due) {
                 let at = due.map(|due| now + (due - silent));
@@ -431,10 +428,10 @@ impl HeartbeatMonitor {
     }
 
     /// Whether the host of a node has answered ever since its last heartbeat; `None` while the probes do not tell.
-    fn host_answers(&self, state: &State, node: &Node, period: Duration, now: Timestamp) -> Option<bool> {
+    fn host_answers(&self, node: &Node, period: Duration, now: Timestamp) -> Option<bool> {
         let known = &node.status;
         // A host that was silent may have restarted, so its later answers say nothing about its containers.
-        if state.level() < Level::SILENT_DAEMONS || (known.is_silent() && !known.host_answers) {
+        if known.is_silent() && !known.host_answers {
             return Some(false);
         }
         let probes = self.hosts.get(&node.id);

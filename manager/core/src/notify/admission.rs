@@ -2,15 +2,15 @@
 
 use std::sync::Arc;
 
+use model::Timestamp;
 use model::access::Rights;
 use model::notify::{NoticeOutbox, Receiver, ReceiverFormat};
 use model::object::{Access, AccessEntry, Key, Object};
 use model::spec::check_name;
-use model::{Level, Timestamp};
 
 use crate::access::Sight;
 use crate::access::lasting::{self, role_for};
-use crate::admit::{Admitted, Refusal, RefusalKind, level};
+use crate::admit::{Admitted, Refusal, RefusalKind};
 use crate::state::{State, receiver_id};
 use crate::txn::Action;
 
@@ -58,7 +58,6 @@ pub(super) fn rights_of(state: &State, receiver: &Receiver) -> Result<Rights, Re
 /// # Errors
 /// [`Refusal`] if none or several fit.
 pub fn find<'a>(sight: Sight<'a>, name: &str) -> Result<&'a Receiver, Refusal> {
-    level::has(sight.state, Level::NOTIFY, "notifications")?;
     let is_seen = |r: &&Receiver| sight.sees_stack(r.stack.as_deref());
     if let Some(exact) = sight.state.receiver(name).filter(is_seen) {
         return Ok(exact);
@@ -165,13 +164,6 @@ pub fn create(
         ));
     }
     sight.require(role_for(&wanted), wanted.stack.as_deref())?;
-    level::has(state, Level::NOTIFY, "notifications")?;
-    if wanted.format == ReceiverFormat::Teams {
-        level::has(state, Level::TEAMS, "receivers for Teams")?;
-    }
-    if wanted.remind.is_some() {
-        level::has(state, Level::SILENCES, "reminders")?;
-    }
     check_name("receiver", &wanted.name)?;
     if let Some(stack) = &wanted.stack {
         check_name("stack", stack)?;

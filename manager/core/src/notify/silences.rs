@@ -7,15 +7,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use model::Timestamp;
 use model::access::Role;
 use model::notify::{Receiver, Silence, SilencedKind};
 use model::object::{Access, AccessEntry, Key, Object};
 use model::problem::{AffectedObject, ClusterProblem, ProblemKind, Severity};
 use model::spec::check_name;
-use model::{Level, Timestamp};
 
 use crate::access::{Sight, lasting};
-use crate::admit::{Admitted, Refusal, RefusalKind, level};
+use crate::admit::{Admitted, Refusal, RefusalKind};
 use crate::state::volumes::owner;
 use crate::state::{State, silence_id, stack_by_name, stack_of_service};
 use crate::txn::{Action, Txn};
@@ -205,8 +205,7 @@ fn resolve(sight: Sight<'_>, target: &str, warnings: &mut Vec<String>) -> Result
     })
 }
 
-fn check_request(state: &State, targets: &[String]) -> Result<(), Refusal> {
-    level::has(state, Level::SILENCES, "silences")?;
+fn check_request(targets: &[String]) -> Result<(), Refusal> {
     if (1..=SILENCES_MAX).contains(&targets.len()) {
         return Ok(());
     }
@@ -238,7 +237,7 @@ pub fn add(
     now: Timestamp,
 ) -> Result<Admitted, Refusal> {
     let state = sight.state;
-    check_request(state, targets)?;
+    check_request(targets)?;
     if !(Duration::from_secs(1)..=DURATION_MAX).contains(&duration) {
         return Err(Refusal::invalid(
             "a silence lasts between 1s and 7d: repeat it if the work takes longer".to_owned(),
@@ -325,7 +324,7 @@ fn still_calling(sight: Sight<'_>, silence: &Silence) -> Result<Vec<String>, Ref
 /// [`Refusal`] if an object has no silence that the user may end.
 pub fn end(sight: Sight<'_>, targets: &[String]) -> Result<Admitted, Refusal> {
     let (state, rights) = (sight.state, sight.rights);
-    check_request(state, targets)?;
+    check_request(targets)?;
     let (mut admitted, mut ending) = (Admitted::default(), BTreeMap::new());
     for target in targets {
         let (kind, name) = parse(target)?;

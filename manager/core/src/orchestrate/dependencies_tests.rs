@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use model::Level;
 use model::object::{CheckStanding, UpdateState};
 use model::spec::{
     DEPENDENCIES_MAX, DependencyCondition, RestartCondition, ServiceMode, ServiceSpec, StackSpec, UpdateOrder,
@@ -16,12 +15,6 @@ use crate::plan::{Dirty, plan};
 use crate::txn::{Action, Entry, Txn};
 
 use DependencyCondition::{Completed, Healthy, Started};
-
-fn sim() -> Sim {
-    let mut sim = Sim::new(2);
-    sim.write_at(Level::OURS);
-    sim
-}
 
 fn named_as(name: &str, spec: ServiceSpec) -> ServiceSpec {
     ServiceSpec {
@@ -152,7 +145,7 @@ fn each_condition_says_why_it_does_not_hold() {
         ),
     ];
     for (name, db, condition, want) in rows {
-        let mut sim = sim();
+        let mut sim = Sim::new(2);
         add(&mut sim, db);
         add(&mut sim, needs(&[on("db", condition)], spec("a", 2)));
         sim.run(10);
@@ -205,7 +198,7 @@ fn dependencies_that_can_never_be_satisfied_are_refused() {
         ("is a job", vec![on("task", Healthy)], Some("is a job")),
         ("waits for it", vec![on("db", Started), on("late", Started)], None),
     ] {
-        let mut sim = sim();
+        let mut sim = Sim::new(2);
         add(&mut sim, named_as("db", spec("a", 1)));
         add(&mut sim, named_as("task", job("exit")));
         add(
@@ -224,7 +217,7 @@ fn dependencies_that_can_never_be_satisfied_are_refused() {
 
 #[test]
 fn circles_are_refused_with_the_names_of_the_services() {
-    let mut sim = sim();
+    let mut sim = Sim::new(2);
     let one = |name: &str, on_it: &str| needs(&[on(on_it, Started)], named_as(name, spec("a", 1)));
     let circle = vec![one("a", "b"), one("b", "c"), one("c", "a")];
     let refused = deploy(&mut sim, circle).unwrap_err();
@@ -244,7 +237,7 @@ fn circles_are_refused_with_the_names_of_the_services() {
 
 #[test]
 fn a_later_failure_of_a_dependency_stops_nothing_but_a_new_start_waits() {
-    let mut sim = sim();
+    let mut sim = Sim::new(2);
     add(&mut sim, named_as("db", spec("a", 1)));
     add(&mut sim, needs(&[on("db", Healthy)], spec("a", 2)));
     sim.run(10);
@@ -301,7 +294,7 @@ fn a_spec_that_has_run_waits_only_for_dependencies_that_are_on_their_way() {
         ("it starts too", "a", Any, Healthy, None, true),
         ("it starts once more", "a", No, Started, None, true),
     ] {
-        let mut sim = sim();
+        let mut sim = Sim::new(2);
         let mut db = named_as("db", spec(first, 1));
         db.task.restart.condition = restart;
         db.task.restart.delay = Duration::from_secs(20);
@@ -325,7 +318,7 @@ fn a_spec_that_has_run_waits_only_for_dependencies_that_are_on_their_way() {
 #[test]
 fn a_rollout_begins_after_the_rollouts_of_its_dependencies() {
     for order in [UpdateOrder::StopFirst, UpdateOrder::StartFirst] {
-        let mut sim = sim();
+        let mut sim = Sim::new(2);
         let mut web = needs(&[on("db", Healthy)], spec("a", 2));
         web.update.order = order;
         web.update.progress_deadline = Duration::from_secs(20);
@@ -373,7 +366,7 @@ fn a_rollout_begins_after_the_rollouts_of_its_dependencies() {
 
 #[test]
 fn a_rollout_that_removes_the_dependency_does_not_wait() {
-    let mut sim = sim();
+    let mut sim = Sim::new(2);
     add(&mut sim, named_as("db", spec("unready", 1)));
     add(&mut sim, needs(&[on("db", Healthy)], spec("a", 2)));
     sim.run(5);
@@ -385,7 +378,7 @@ fn a_rollout_that_removes_the_dependency_does_not_wait() {
 
 #[test]
 fn a_job_that_failed_keeps_others_waiting_until_the_next_run_completes() {
-    let mut sim = sim();
+    let mut sim = Sim::new(2);
     add(&mut sim, job("crash"));
     add(&mut sim, needs(&[on("db", Completed)], spec("a", 1)));
     sim.run(10);
@@ -397,7 +390,7 @@ fn a_job_that_failed_keeps_others_waiting_until_the_next_run_completes() {
 
 #[test]
 fn the_next_run_of_a_job_waits_for_the_rollout_of_its_dependency() {
-    let mut sim = sim();
+    let mut sim = Sim::new(2);
     let both = |image: &str| {
         let mut job = needs(&[on("web", Healthy)], job("exit"));
         job.task.container.env = vec![format!("V={image}")];
@@ -431,7 +424,7 @@ fn the_next_run_of_a_job_waits_for_the_rollout_of_its_dependency() {
 
 #[test]
 fn services_stop_in_reverse_order_and_circles_stop_at_once() {
-    let mut sim = sim();
+    let mut sim = Sim::new(2);
     let names = ["web", "api", "db"];
     let services = vec![
         needs(&[on("api", Started)], spec("a", 2)),
@@ -472,7 +465,7 @@ fn services_stop_in_reverse_order_and_circles_stop_at_once() {
 
 #[test]
 fn lost_tasks_and_old_specs_in_a_circle_do_not_delay_a_removal() {
-    let mut sim = sim();
+    let mut sim = Sim::new(2);
     add(&mut sim, named_as("db", spec("a", 1)));
     add(&mut sim, needs(&[on("db", Started)], spec("a", 1)));
     sim.run(5);
@@ -487,7 +480,7 @@ fn lost_tasks_and_old_specs_in_a_circle_do_not_delay_a_removal() {
         "nobody is left"
     );
 
-    let mut sim = self::sim();
+    let mut sim = self::Sim::new(2);
     add(&mut sim, named_as("db", spec("a", 1)));
     add(&mut sim, needs(&[on("db", Started)], spec("a", 1)));
     sim.run(5);
@@ -504,7 +497,7 @@ fn lost_tasks_and_old_specs_in_a_circle_do_not_delay_a_removal() {
 /// A leader that checks only the changed objects gets the same result as one that checks all of them.
 #[test]
 fn changes_of_a_service_wake_those_that_wait_for_it() {
-    let mut sim = sim();
+    let mut sim = Sim::new(2);
     add(&mut sim, named_as("db", spec("unready", 1)));
     add(&mut sim, needs(&[on("db", Healthy)], spec("a", 1)));
     sim.run(5);
@@ -584,7 +577,7 @@ fn ids(sim: &Sim, name: &str) -> BTreeSet<model::TaskId> {
 #[test]
 fn a_service_that_runs_once_runs_again_only_for_another_spec() {
     for order in [UpdateOrder::StopFirst, UpdateOrder::StartFirst] {
-        let mut sim = sim();
+        let mut sim = Sim::new(2);
         let stack = |version: &str| {
             let mut migrate = once("db", "exit");
             (migrate.task.container.args, migrate.update.order) = (vec![version.into()], order);
@@ -627,7 +620,7 @@ fn a_task_that_is_available_at_its_start_counts_once_it_has_a_process() {
         ("Swarm's reading", false, 7, Started, false),
         ("it is not healthy", true, 7, Healthy, false),
     ] {
-        let mut sim = sim();
+        let mut sim = Sim::new(2);
         let mut db = named_as("db", spec("unready", 1));
         db.task.available_at_start = is_available;
         deploy(&mut sim, vec![db, needs(&[on("db", condition)], spec("a", 1))]).expect("valid");
@@ -672,7 +665,7 @@ fn a_service_is_restarted_once_after_its_dependency_was_rolled() {
     let numbers = |sim: &Sim| {
         ["db", "cache", "web", "other"].map(|name| named(&sim.state, name).expect("there").spec_version)
     };
-    let mut sim = sim();
+    let mut sim = Sim::new(2);
     for (name, db, cache, want) in [
         ("the first deploy", "a", "a", [1, 1, 1, 1]),
         ("db changes", "b", "a", [2, 2, 2, 1]),
@@ -722,7 +715,7 @@ fn report_check(sim: &mut Sim, check: CheckStanding) {
 
 #[test]
 fn a_check_without_its_program_is_not_healthy() {
-    let mut sim = sim();
+    let mut sim = Sim::new(2);
     sim.create(named_as("db", spec("a", 1)));
     report_check(&mut sim, CheckStanding::Missing);
     sim.create(needs(&[on("db", Healthy)], spec("a", 1)));
@@ -740,7 +733,7 @@ fn only_the_successor_of_a_healthy_task_must_pass_its_check() {
         CheckStanding::Missing,
         CheckStanding::Passed,
     ] {
-        let (mut sim, mut db) = (sim(), named_as("db", spec("a", 1)));
+        let (mut sim, mut db) = (Sim::new(2), named_as("db", spec("a", 1)));
         db.task.available_at_start = true;
         sim.create(db);
         report_check(&mut sim, check);

@@ -13,7 +13,7 @@ use model::job::{JobStatus, RunState};
 use model::object::{Service, SlotKey, Task};
 use model::spec::{Concurrency, ServiceMode, ServiceSpec};
 use model::task_state::{DesiredState, TaskState};
-use model::{Level, ServiceId, Timestamp};
+use model::{ServiceId, Timestamp};
 
 use super::{
     Restart, SlotTasks, Wake, by_slot, dependencies, lost, make_task, may_have_process, node, restart_after,
@@ -67,18 +67,9 @@ pub(crate) fn next_of(
     let Some(schedule) = &spec.schedule else {
         return Ok(None);
     };
-    let calendar = calendar_offset(state).calendar(now);
+    let calendar = state.calendar_offset().calendar(now);
     let next = cron::next_run(&schedule.cron, &schedule.timezone, calendar)?;
     Ok(Some(next))
-}
-
-/// The offset of the calendar that jobs follow. Without the record of fired times, a job could not come back from a leap ahead.
-fn calendar_offset(state: &State) -> CalendarOffset {
-    if state.level() < Level::FIRED_TIMES {
-        state.calendar_offset().never_ahead()
-    } else {
-        state.calendar_offset()
-    }
 }
 
 /// The number of slots of a run that have completed.
@@ -177,7 +168,7 @@ fn fire(scratch: &mut Scratch, id: ServiceId, now: Timestamp, wake: &mut Wake) {
     let (Some(first), Some(schedule)) = (next, &service.spec.schedule) else {
         return;
     };
-    let offset = calendar_offset(scratch);
+    let offset = scratch.calendar_offset();
     let calendar = offset.calendar(now);
     let mut job = service.job.clone().unwrap_or_default();
     match CronSchedule::new(&schedule.cron, &schedule.timezone) {
@@ -198,9 +189,6 @@ fn fire(scratch: &mut Scratch, id: ServiceId, now: Timestamp, wake: &mut Wake) {
                 job.missed += 1;
             }
             job.next_at = job.next_unfired(&times, calendar);
-            if scratch.level() < Level::FIRED_TIMES {
-                job.fired.clear();
-            }
         }
     }
     if let Some(at) = job.next_at {

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use model::Level;
 use model::job::JobRun;
 use model::object::{Availability, Object};
 use model::spec::{RUNS_ACTIVE_MAX, RestartCondition, Schedule, UpdateConfig};
@@ -12,17 +11,6 @@ use super::*;
 use crate::admit;
 use crate::orchestrate::tests::{Sim, spec};
 use crate::txn::{Action, Txn};
-
-fn sim(nodes: u128) -> Sim {
-    let mut sim = Sim::new(nodes);
-    let mut cluster = (**sim.state.cluster().expect("a cluster")).clone();
-    cluster.level = Level::OURS;
-    sim.commit(Txn {
-        expect: Vec::new(),
-        actions: vec![Action::Put(Object::Cluster(cluster.into()))],
-    });
-    sim
-}
 
 fn job(image: &str, completions: u32, max_concurrent: u32) -> ServiceSpec {
     let mut spec = spec(image, 1);
@@ -92,7 +80,7 @@ fn ended(sim: &Sim, state: TaskState) -> usize {
 
 #[test]
 fn a_job_completes_all_slots_with_limited_parallelism_and_scaling_adds_only_new_ones() {
-    let mut sim = sim(3);
+    let mut sim = Sim::new(3);
     create(&mut sim, job("exit", 20, 3));
     assert_eq!(run(&mut sim, 40), 3, "never more, and as many as may");
     assert_eq!(ended(&sim, TaskState::Complete), 20);
@@ -141,7 +129,7 @@ fn a_job_completes_all_slots_with_limited_parallelism_and_scaling_adds_only_new_
 
 #[test]
 fn a_change_of_the_task_spec_replaces_the_active_run() {
-    let mut sim = sim(2);
+    let mut sim = Sim::new(2);
     create(&mut sim, job("a", 4, 2));
     run(&mut sim, 5);
     assert_eq!((processes(&sim, 1), last(&sim).state), (2, RunState::Active));
@@ -174,7 +162,7 @@ fn a_job_fails_for_good_when_its_restart_policy_ends() {
         ),
     ];
     for (name, image, edit, tasks) in rows {
-        let mut sim = sim(2);
+        let mut sim = Sim::new(2);
         let mut spec = job(image, 2, 1);
         edit(&mut spec);
         create(&mut sim, spec);
@@ -194,7 +182,7 @@ fn a_job_fails_for_good_when_its_restart_policy_ends() {
 
 #[test]
 fn a_global_job_completes_on_every_node_that_takes_tasks() {
-    let mut sim = sim(3);
+    let mut sim = Sim::new(3);
     sim.node_spec(2, |n| n.availability = Availability::Drain);
     let mut spec = job("exit", 0, 0);
     spec.mode = ServiceMode::GlobalJob;
@@ -213,7 +201,7 @@ fn a_global_job_completes_on_every_node_that_takes_tasks() {
 
 #[test]
 fn a_drained_node_hands_its_slots_over_and_counts_no_attempt() {
-    let mut sim = sim(2);
+    let mut sim = Sim::new(2);
     let mut spec = job("a", 2, 2);
     spec.task.restart.max_attempts = 1;
     create(&mut sim, spec);
@@ -225,7 +213,7 @@ fn a_drained_node_hands_its_slots_over_and_counts_no_attempt() {
 
 #[test]
 fn removing_a_schedule_replaces_a_run_of_an_older_spec() {
-    let mut sim = sim(1);
+    let mut sim = Sim::new(1);
     let mut spec = job("missing", 1, 0);
     spec.schedule = every("*/10 * * * * *", Concurrency::Forbid);
     create(&mut sim, spec);
@@ -249,7 +237,7 @@ fn removing_a_schedule_replaces_a_run_of_an_older_spec() {
 #[test]
 fn a_stuck_run_of_an_older_spec_does_not_block_the_next_run() {
     for (image, replaced) in [("missing", true), ("a", false)] {
-        let mut sim = sim(1);
+        let mut sim = Sim::new(1);
         let mut spec = job(image, 1, 0);
         spec.schedule = every("*/10 * * * * *", Concurrency::Forbid);
         create(&mut sim, spec);
@@ -270,7 +258,7 @@ fn a_stuck_run_of_an_older_spec_does_not_block_the_next_run() {
         }
     }
     // The same with a manual run, and without a schedule that fires.
-    let mut sim = sim(1);
+    let mut sim = Sim::new(1);
     let mut spec = job("missing", 1, 0);
     spec.schedule = every("0 0 1 1 *", Concurrency::Forbid);
     create(&mut sim, spec);
@@ -293,7 +281,7 @@ fn a_stuck_run_of_an_older_spec_does_not_block_the_next_run() {
 
 #[test]
 fn a_schedule_fires_once_for_each_time_and_once_for_all_missed_times() {
-    let mut sim = sim(2);
+    let mut sim = Sim::new(2);
     let mut spec = job("exit", 2, 0);
     // `START` is 1,000 s after the beginning of 1970.
     spec.schedule = every("*/10 * * * * *", Concurrency::Forbid);
@@ -330,7 +318,7 @@ fn a_schedule_fires_once_for_each_time_and_once_for_all_missed_times() {
 
 #[test]
 fn a_run_after_its_starting_deadline_is_skipped() {
-    let mut sim = sim(1);
+    let mut sim = Sim::new(1);
     let mut spec = job("exit", 1, 0);
     spec.schedule = every("* * * * *", Concurrency::Forbid);
     if let Some(s) = &mut spec.schedule {
@@ -347,7 +335,7 @@ fn a_run_after_its_starting_deadline_is_skipped() {
 
 #[test]
 fn a_suspended_job_ends_its_run_and_begins_others_only_by_hand() {
-    let mut sim = sim(1);
+    let mut sim = Sim::new(1);
     let mut spec = job("exit", 2, 1);
     spec.schedule = every("* * * * *", Concurrency::Forbid);
     create(&mut sim, spec);
@@ -379,7 +367,7 @@ fn a_suspended_job_ends_its_run_and_begins_others_only_by_hand() {
 
 #[test]
 fn a_scheduled_job_without_replicas_begins_no_run() {
-    let mut sim = sim(1);
+    let mut sim = Sim::new(1);
     let mut spec = job("exit", 0, 0);
     spec.schedule = every("* * * * *", Concurrency::Forbid);
     create(&mut sim, spec);
@@ -397,7 +385,7 @@ fn a_scheduled_job_without_replicas_begins_no_run() {
 
 #[test]
 fn a_stop_fails_only_the_command_that_awaits_the_run() {
-    let mut sim = sim(1);
+    let mut sim = Sim::new(1);
     create(&mut sim, job("a", 1, 1));
     run(&mut sim, 5);
     let made = admit::switch_services(&sim.state, &["web".to_owned()], admit::Switch::Stop, sim.now);
@@ -410,7 +398,7 @@ fn a_stop_fails_only_the_command_that_awaits_the_run() {
 
 #[test]
 fn a_scheduled_run_that_loses_all_replicas_has_not_completed() {
-    let mut sim = sim(1);
+    let mut sim = Sim::new(1);
     let mut spec = job("a", 1, 1);
     spec.schedule = every("* * * * *", Concurrency::Forbid);
     create(&mut sim, spec);
@@ -435,7 +423,7 @@ fn parallel_runs_follow_the_rule_of_the_schedule() {
             20,
         ),
     ] {
-        let mut sim = sim(2);
+        let mut sim = Sim::new(2);
         let mut spec = job(image, 2, 1);
         spec.schedule = every("*/10 * * * * *", concurrency);
         create(&mut sim, spec);
@@ -465,7 +453,7 @@ fn a_run_fails_at_its_time_limit() {
         ("a", RunState::Active, RunState::Failed),
         ("exit", RunState::Completed, RunState::Completed),
     ] {
-        let mut sim = sim(1);
+        let mut sim = Sim::new(1);
         let mut spec = job(image, 2, 1);
         spec.slots.run_timeout = Duration::from_secs(20);
         create(&mut sim, spec);
@@ -478,7 +466,7 @@ fn a_run_fails_at_its_time_limit() {
 
 #[test]
 fn a_manual_run_is_refused_while_another_one_is_active() {
-    let mut sim = sim(1);
+    let mut sim = Sim::new(1);
     create(&mut sim, job("exit", 2, 0));
     let run_now = |sim: &mut Sim| admit::run_job(&sim.state, "web", sim.now).map(|a| sim.commit(a.txn));
     let refused = run_now(&mut sim).expect_err("it runs").to_string();
@@ -537,7 +525,7 @@ fn wrong_settings_of_a_job_are_refused_with_the_reason() {
                 .for_each(|s| s.starting_deadline = Duration::from_secs(366 * 86_400));
         }),
     ];
-    let mut sim = sim(1);
+    let mut sim = Sim::new(1);
     for (part, edit) in rows {
         let mut spec = job("exit", 2, 0);
         edit(&mut spec);
@@ -614,7 +602,7 @@ impl Promises {
 fn a_job_keeps_its_promises_under_random_requests() {
     for seed in 0..60 {
         let mut rng = crate::orchestrate::restart::tests::Rng(seed);
-        let mut sim = sim(3);
+        let mut sim = Sim::new(3);
         let mut spec = job(
             rng.pick(&["exit", "exit", "crash", "a"]),
             rng.number(8),
@@ -679,7 +667,7 @@ fn a_job_keeps_its_promises_under_random_requests() {
 #[test]
 fn a_global_job_is_complete_only_after_it_ran_on_all_nodes() {
     // A typing error in a constraint is not a success.
-    let mut nowhere = sim(2);
+    let mut nowhere = Sim::new(2);
     let mut spec = job("exit", 0, 0);
     spec.mode = ServiceMode::GlobalJob;
     spec.task.placement.constraints = vec!["node.labels.disk==sdd".into()];
@@ -687,7 +675,7 @@ fn a_global_job_is_complete_only_after_it_ran_on_all_nodes() {
     run(&mut nowhere, 10);
     assert_eq!(last(&nowhere).state, RunState::Active, "it waits for a node");
     // A node that was lost in the middle is not a success either.
-    let mut lost = sim(2);
+    let mut lost = Sim::new(2);
     spec.task.placement.constraints.clear();
     spec.task.container.image = "a".into();
     create(&mut lost, spec);
@@ -707,7 +695,7 @@ fn the_cluster_removes_an_ended_one_off_job_that_asks_for_it() {
         ("a", ONE_OFF_REMOVE_LABEL, 1),
         ("exit", "other", 1),
     ] {
-        let (mut sim, mut spec) = (sim(1), job(image, 1, 1));
+        let (mut sim, mut spec) = (Sim::new(1), job(image, 1, 1));
         spec.labels
             .extend([ONE_OFF_LABEL, label].map(|key| (key.to_owned(), "db".to_owned())));
         sim.create(spec);
@@ -729,10 +717,10 @@ fn a_service_and_its_one_off_jobs_take_turns_with_a_port() {
         (true, "shop", "web", "exit", true, true),
         (true, "shop", "web", "a", true, false),
         (false, "shop", "web", "a", false, true),
-        (true, "shop", "db", "a", false, true),
-        (true, "blog", "web", "a", false, true),
+        (true, "shop", "db", "a", true, false),
+        (true, "blog", "web", "a", true, false),
     ] {
-        let (mut sim, mut web, mut run) = (sim(1), spec("a", 1), job(image, 1, 1));
+        let (mut sim, mut web, mut run) = (Sim::new(1), spec("a", 1), job(image, 1, 1));
         for (spec, stack) in [(&mut web, "shop"), (&mut run, stack)] {
             spec.labels.insert(STACK_LABEL.into(), stack.into());
             spec.endpoint.ports.push(model::spec::PortSpec {
@@ -745,7 +733,6 @@ fn a_service_and_its_one_off_jobs_take_turns_with_a_port() {
                 proxy: false,
             });
         }
-        sim.write_at(model::Level::LENT_PORTS);
         run.name = "run".into();
         run.labels.insert(ONE_OFF_LABEL.into(), beside.into());
         sim.create(web);

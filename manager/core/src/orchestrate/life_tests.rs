@@ -62,7 +62,6 @@ fn up(sim: &mut Sim, services: &[ServiceSpec]) {
 
 fn project(services: &[ServiceSpec]) -> Sim {
     let mut sim = Sim::new(2);
-    sim.write_at(Level::STOPPED);
     up(&mut sim, services);
     sim
 }
@@ -172,17 +171,12 @@ fn only_a_written_restart_policy_replaces_a_container() {
 }
 
 #[test]
-fn an_older_client_or_level_gives_the_default_restart_and_keeps_the_container() {
+fn an_older_client_gives_the_default_restart_and_keeps_the_container() {
     let (old, new) = (Level::STOPPED, Level::OURS);
     let (plain, restarted) = (service("web", "v1"), web_with(RestartCondition::OnFailure));
-    for (level, client, before, sent, stays) in [
-        (new, old, &plain, &restarted, true),
-        (new, new, &plain, &restarted, false),
-        (old, new, &restarted, &plain, true),
-    ] {
-        let mut sim = project(std::slice::from_ref(before));
-        sim.write_at(level);
-        let (first, mut sent) = (sim.running()[0].id, stack(std::slice::from_ref(sent)));
+    for (client, stays) in [(old, true), (new, false)] {
+        let mut sim = project(std::slice::from_ref(&plain));
+        let (first, mut sent) = (sim.running()[0].id, stack(std::slice::from_ref(&restarted)));
         let warnings = older_client::complete_deploy(&sim.state, Some(client), &mut sent).unwrap();
         let made = deploy_stack(&sim.state, sent, true, sim.now, &mut sim.ids);
         sim.admit(made);
@@ -198,14 +192,8 @@ fn an_older_client_or_level_gives_the_default_restart_and_keeps_the_container() 
 #[test]
 fn a_timeout_holds_only_for_the_tasks_that_its_command_ends() {
     let timeout = Some(Duration::from_secs(90));
-    for (level, command, wanted) in [
-        (Level::OURS, Some(Switch::Stop), timeout),
-        (Level::OURS, Some(Switch::Restart), timeout),
-        (Level::OURS, None, timeout),
-        (Level::STOPPED, Some(Switch::Stop), None),
-    ] {
+    for command in [Some(Switch::Stop), Some(Switch::Restart), None] {
         let mut sim = project(&[service("web", "v1")]);
-        sim.write_at(level);
         let (first, names) = (sim.running()[0].id, ["web".to_owned()]);
         let mut next = stack(&[service("web", "v2")]);
         next.stop_grace = timeout;
@@ -223,7 +211,7 @@ fn a_timeout_holds_only_for_the_tasks_that_its_command_ends() {
         };
         sim.admit(made);
         sim.run(15);
-        assert_eq!(sim.state.task(first).unwrap().stop_grace, wanted, "{command:?}");
+        assert_eq!(sim.state.task(first).unwrap().stop_grace, timeout, "{command:?}");
         for later in [Switch::Stop, Switch::Restart] {
             switch(&mut sim, "web", Switch::Start);
             let task = sim.running()[0].id;
@@ -235,21 +223,21 @@ fn a_timeout_holds_only_for_the_tasks_that_its_command_ends() {
 
 #[test]
 fn a_project_of_an_earlier_release_learns_that_unhealthy_containers_stay() {
-    let (old, new) = (Level::STOPPED, Level::OURS);
-    for (check, levels, wanted) in [
-        ("CMD true", [old, old, new, new], [false, true, true, false]),
-        ("CMD true", [new; 4], [false; 4]),
-        ("NONE", [old, old, new, new], [false; 4]),
+    for (check, is_known, wanted) in [
+        ("CMD true", false, [false, true, false]),
+        ("CMD true", true, [false; 3]),
+        ("NONE", false, [false; 3]),
     ] {
         let (mut sim, mut web) = (Sim::new(1), [service("web", "v1")]);
         web[0].task.container.healthcheck.get_or_insert_default().test =
             check.split(' ').map(String::from).collect();
-        let told = levels.map(|level| {
-            sim.write_at(level);
+        let told = [is_known, true, true].map(|keeps_mark| {
             let made = deploy_stack(&sim.state, stack(&web), true, sim.now, &mut sim.ids);
-            sim.admit(made).warnings.concat().contains("no longer replaced")
+            let is_told = sim.admit(made).warnings.concat().contains("no longer replaced");
+            sim.edit_stored_services(|web| web.is_health_rule_known &= keeps_mark);
+            is_told
         });
-        assert_eq!(told, wanted, "{check} {levels:?}");
+        assert_eq!(told, wanted, "{check} {is_known}");
     }
 }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use model::object::{ContainerStatus, Key, Task, TaskLoss};
 use model::spec::{Life, OnDisconnect, RestartCondition};
 use model::task_state::{DesiredState, TaskState};
-use model::{Level, NodeId, ServiceId, TaskId};
+use model::{NodeId, ServiceId, TaskId};
 
 use crate::state::{Scratch, State};
 
@@ -73,11 +73,10 @@ pub(super) fn was_cut_short(task: &Task) -> bool {
 
 /// Ends a task whose node will not report its end. An unfinished task becomes Orphaned, with the error `why`.
 pub(crate) fn give_up(scratch: &mut Scratch, id: TaskId, why: &str) {
-    let can_mark = scratch.level() >= Level::SILENT_DAEMONS;
     scratch.edit_task(id, |t| {
         if !t.status.state.is_terminal() {
             // The reports may lag behind, so each task that was allowed to start may have done its work.
-            t.was_lost |= can_mark && must_not_repeat(t) && t.desired != DesiredState::Ready;
+            t.was_lost |= must_not_repeat(t) && t.desired != DesiredState::Ready;
             t.status.state = TaskState::Orphaned;
             t.status.error = if was_cut_short(t) {
                 format!("{why}; the task may have done its work")
@@ -190,10 +189,7 @@ fn may_go_on(state: &State, task: &Task) -> bool {
         other.is_live() && (replaces(other, task) || lacks_address)
             || (is_successor && has_run(other) && !still_serves(task))
     };
-    state.level() >= Level::SILENT_DAEMONS
-        && task.desired == DesiredState::Running
-        && is_of_use
-        && !others(state, task).any(takes_over)
+    task.desired == DesiredState::Running && is_of_use && !others(state, task).any(takes_over)
 }
 
 /// Whether a task has started. A short one may end before the managers see it run.

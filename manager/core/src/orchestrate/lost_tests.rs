@@ -17,7 +17,6 @@ const LEASE: OnDisconnect = OnDisconnect::StopAfter(Duration::from_secs(10));
 /// Two nodes and the service `web`, whose first task has just begun to run on node 1. Returns this task too.
 fn cluster(change: impl FnOnce(&mut ServiceSpec)) -> (Sim, TaskId) {
     let mut sim = Sim::new(2);
-    sim.write_at(Level::OURS);
     let mut web = spec("a", 1);
     change(&mut web);
     let made = admit::create_service(&sim.state, web, sim.now, &mut sim.ids);
@@ -349,7 +348,7 @@ fn the_level_of_leases_waits_for_a_node_with_a_stop_after_task() {
         let (mut sim, _) = cluster(|spec| spec.task.on_disconnect = rule);
         let check = |sim: &Sim| admit::level::check_sessions(&sim.state, Level::OURS, |_| is_connected);
         assert!(check(&sim).is_ok(), "the cluster has the level already");
-        sim.write_at(Level::PROJECTS);
+        sim.write_at(Level::new(5));
         assert_eq!(check(&sim).is_ok(), is_raised, "{rule:?}, {is_connected}");
     }
 }
@@ -442,7 +441,6 @@ fn the_rollout_of_a_global_service_goes_on_when_a_disconnected_node_is_down() {
 #[test]
 fn a_run_of_a_global_job_waits_for_a_daemon_that_restarts() {
     let mut sim = Sim::new(2);
-    sim.write_at(Level::OURS);
     set_status(&mut sim, silent(NodeState::Disconnected, 0, true));
     let mut job = spec("exit", 1);
     as_job(&mut job, RestartCondition::OnFailure);
@@ -534,18 +532,6 @@ fn a_job_that_waits_for_a_lost_node_names_the_way_out() {
     set_status(&mut sim, silent(NodeState::Down, 5, false));
     let reasons = shortfall::reasons(&sim.state, sim.web());
     assert!(reasons[0].1.contains("rswarm node rm n1"), "{reasons:?}");
-}
-
-#[test]
-fn below_the_level_a_lost_task_is_given_up_at_once() {
-    let (mut sim, first) = cluster(pin);
-    sim.write_at(Level::COPIES);
-    set_status(&mut sim, silent(NodeState::Down, 5, false));
-    let task = sim.state.task(first).expect("the task exists");
-    assert_eq!(
-        (task.status.state, task.loss),
-        (TaskState::Orphaned, TaskLoss::None)
-    );
 }
 
 #[test]

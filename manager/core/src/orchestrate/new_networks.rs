@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use model::Level;
 use model::object::{Service, Task};
 use model::spec::{Life, TaskSpec};
 
@@ -13,7 +12,7 @@ use crate::state::{Scratch, State};
 /// Updates the tasks that differ from the present spec only in their networks. As in Compose, a deploy makes new containers instead.
 pub(super) fn hand_down(scratch: &mut Scratch, service: &Service) {
     let wanted = &service.spec.task;
-    if wanted.life() != Life::Compose || scratch.level() < Level::RECONNECTS || !only_restarts(service) {
+    if wanted.life() != Life::Compose || !only_restarts(service) {
         return;
     }
     let tasks = scratch.tasks_of_service(service.id);

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use model::Level;
 use model::object::{Service, Task};
 use model::task_state::TaskState;
 
@@ -12,7 +11,7 @@ use crate::state::{Scratch, State};
 /// Updates the tasks that differ from the present spec only in their placement. A task leaves its node by its own constraints, so it
 /// must not keep the old ones.
 pub(super) fn hand_down(scratch: &mut Scratch, service: &Service) {
-    if !service.is_between_specs() || service.spec.mode.is_job() || scratch.level() < Level::DOCKER_MODEL {
+    if !service.is_between_specs() || service.spec.mode.is_job() {
         return;
     }
     let wanted = &service.spec.task;

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use model::object::{Availability, Node, NodeState, Service, SlotKey, Task};
-use model::{Level, NodeId, ServiceId};
+use model::{NodeId, ServiceId};
 
 use super::lost;
 use crate::schedule::filter;
@@ -35,12 +35,11 @@ pub(crate) fn keeps(state: &State, task: &Task) -> bool {
         return false;
     };
     state.node(id).is_some_and(|n| {
-        let is_paused = n.spec.availability == Availability::Pause;
         match n.status.state {
             NodeState::Unknown | NodeState::Disconnected => true,
             // A task that has not reached the node would hold up a rollout or a run.
-            NodeState::Down => task.node.is_some() && (is_paused || state.level() >= Level::SILENT_DAEMONS),
-            NodeState::Ready => is_paused,
+            NodeState::Down => task.node.is_some(),
+            NodeState::Ready => n.spec.availability == Availability::Pause,
         }
     })
 }

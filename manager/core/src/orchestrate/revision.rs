@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use model::object::{RevisionOrigin, Service, UpdateState, UpdateStatus};
 use model::spec::{STACK_LABEL, ServiceMode, ServiceSpec};
-use model::{Level, ServiceId, Timestamp};
+use model::{ServiceId, Timestamp};
 
 use crate::allocate;
 use crate::network::routes;
@@ -22,7 +22,6 @@ pub(crate) fn made(cause: &str, at: Timestamp) -> RevisionOrigin {
 /// Starts the rollout of a new spec. A rollback returns to the last spec that was rolled out completely. So a second
 /// change during a bad rollout does not make the bad spec the target of a rollback.
 pub(crate) fn begin(scratch: &mut Scratch, id: ServiceId, spec: ServiceSpec, now: Timestamp) {
-    let can_record = scratch.level() >= Level::STOP_BUDGET;
     scratch.edit_service(id, |s| {
         let adds_replicas = s.is_growing() || spec.mode.replicas() > s.spec.mode.replicas();
         let forward = matches!(
@@ -32,7 +31,7 @@ pub(crate) fn begin(scratch: &mut Scratch, id: ServiceId, spec: ServiceSpec, now
         let stays = forward && s.previous_spec.is_some();
         forget_shared_ports(s);
         supersede(s, spec, made("update", now), !stays);
-        s.has_added_replicas = adds_replicas && can_record;
+        s.has_added_replicas = adds_replicas;
         s.update = Some(UpdateStatus::begun(
             UpdateState::Updating,
             now,

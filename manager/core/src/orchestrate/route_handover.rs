@@ -8,7 +8,7 @@ use model::object::{LoginMove, RouteHandover, Service, Task, UpdateState};
 use model::route_ports::{PortStanding, checked_ports};
 use model::spec::{Mount, OnDisconnect, Reservations, Route, ServiceMode, TaskSpec};
 use model::task_state::DesiredState;
-use model::{Level, ServiceId, Timestamp};
+use model::{ServiceId, Timestamp};
 
 use crate::state::{Scratch, State, login_moves};
 
@@ -179,8 +179,7 @@ pub(super) fn keeps_only_task(state: &State, service: &Service) -> bool {
     let allows_it = |task: &Task| {
         task.desired != DesiredState::Ready && task.host_ports.is_empty() && fits_twice(&task.spec)
     };
-    state.level() >= Level::READY_ROUTES
-        && spec.has_routes()
+    spec.has_routes()
         && matches!(spec.mode, ServiceMode::Replicated { replicas: 1 })
         && !spec.update.is_stop_first_explicit
         && !spec.slots.is_ordered()

@@ -88,7 +88,6 @@ fn old_tasks_make_room_only_within_max_unavailable() {
 #[test]
 fn the_user_learns_that_a_surge_overrides_the_order_and_the_lease() {
     let mut sim = Sim::new(1);
-    sim.write_at(model::Level::OURS);
     let mut spec = spec("a", 1);
     (spec.slots.max_surge, spec.update.is_stop_first_explicit) = ("1".into(), true);
     spec.task.on_disconnect = model::spec::OnDisconnect::StopAfter(std::time::Duration::from_secs(60));

@@ -111,7 +111,7 @@ impl<'a> StopBudget<'a> {
             SlotKey::Replica(number) => format!("{}.{number}", task.service_name),
             SlotKey::Node(node) => format!("the task on {}", volumes::host_name(state, node)),
         };
-        let way_out = if self.is_of_rollout && state.level() >= model::Level::STOP_BUDGET {
+        let way_out = if self.is_of_rollout {
             format!(
                 "run `rswarm service resume --ignore-budget {}`",
                 task.service_name

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use model::ServiceId;
 use model::object::StopTimeout;
-use model::{Level, ServiceId};
 
 use crate::state::{Scratch, State};
 
@@ -12,7 +12,7 @@ const GRACE_MAX: Duration = Duration::from_secs(365 * 86_400);
 
 /// Records the timeout in those of the `services` that a command has stopped, or has given a new spec since `before`.
 pub(crate) fn record(before: &State, scratch: &mut Scratch, services: &[ServiceId], grace: Option<Duration>) {
-    let Some(grace) = grace.filter(|_| before.level() >= Level::STOP_TIMEOUTS) else {
+    let Some(grace) = grace else {
         return;
     };
     for old in services.iter().filter_map(|id| before.service(*id)) {

@@ -114,7 +114,22 @@ impl Sim {
         sim
     }
 
-    /// Lets the cluster use this level (format version), as if all other nodes had an older build.
+    /// Changes the services as they are stored, to give them a form that no command writes.
+    pub(crate) fn edit_stored_services(&mut self, mut edit: impl FnMut(&mut Service)) {
+        self.reopen(|mut object| {
+            if let Object::Service(service) = &mut object {
+                edit(Arc::make_mut(service));
+            }
+            Some(object)
+        });
+    }
+
+    /// Reads the state again, with the objects that `stored` returns for the present ones.
+    pub(crate) fn reopen(&mut self, stored: impl FnMut(Object) -> Option<Object>) {
+        self.state = State::from_objects(self.state.index(), self.state.objects().filter_map(stored));
+    }
+
+    /// Stores this level (format version) in the cluster object. No other object changes.
     pub(crate) fn write_at(&mut self, level: Level) {
         let mut cluster = (**self.state.cluster().expect("there")).clone();
         cluster.level = level;
@@ -1612,17 +1627,4 @@ fn a_rollout_does_not_wait_for_tasks_without_a_node() {
     sim.node_seen(2, NodeState::Ready);
     sim.run(60);
     assert_eq!((sim.images(), sim.nodes()), (vec!["b"; 4], vec![1, 1, 2, 2]));
-}
-
-#[test]
-fn logs_over_tls_need_agents_that_can_send_them() {
-    for (level, is_refused) in [(Level::new(4), true), (Level::LOG_TLS, false)] {
-        let mut sim = Sim::new(1);
-        sim.write_at(level);
-        let mut web = spec("a", 1);
-        web.task.log.name = "syslog".into();
-        (web.task.log.options).insert("syslog-address".into(), "tcp+tls://logs:6514".into());
-        let made = admit::create_service(&sim.state, web, sim.now, &mut sim.ids);
-        assert_eq!(made.is_err(), is_refused, "level {level}");
-    }
 }

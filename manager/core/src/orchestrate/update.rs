@@ -10,7 +10,7 @@ use model::object::{CheckStanding, Key, QuotedText, Service, SlotKey, Task, Upda
 use model::spec::{FailureAction, UpdateConfig, UpdateOrder};
 use model::task_state::{DesiredState, TaskState};
 use model::units::format_duration;
-use model::{Level, ServiceId, Timestamp};
+use model::{ServiceId, Timestamp};
 
 use super::begun::{begun, is_added, of_rollout, start_of_deadlines};
 use super::deadlines::{deadline_failure, deadline_of, end_of_hold, is_given_up, is_late, is_overdue};
@@ -186,17 +186,11 @@ fn held_task(
 /// Pauses a rollout that the budget has held until its deadline. The new spec has not failed, so `failure_action` does not apply.
 fn pause_at_hold(scratch: &mut Scratch, service: &Service, config: &UpdateConfig, why: &str) {
     let time = format_duration(config.progress_deadline);
-    let can_record = scratch.level() >= Level::STOP_BUDGET;
-    let next = if can_record {
-        String::new()
-    } else {
-        format!(". Then run `rswarm service resume {}`", service.spec.name)
-    };
     scratch.edit_service(service.id, |s| {
         if let Some(u) = &mut s.update {
             let (state, what) = pause_of(u);
-            (u.state, u.timed_out, u.is_held) = (state, true, can_record);
-            u.set_message(format!("{what} paused after {time}, because {why}{next}"));
+            (u.state, u.timed_out, u.is_held) = (state, true, true);
+            u.set_message(format!("{what} paused after {time}, because {why}"));
         }
     });
     drop_prepared(scratch, service);

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
+use model::NodeId;
 use model::object::{Availability, NodeState, Task};
 use model::spec::{ServiceMode, ServiceSpec};
 use model::task_state::TaskState;
-use model::{Level, NodeId};
 
 use crate::admit;
 use crate::orchestrate::tests::{Sim, image, spec};
@@ -23,7 +23,6 @@ fn large(name: &str, replicas: u32) -> ServiceSpec {
 /// A cluster whose tasks contain their specs, and whose log entries hold fewer than twenty large tasks.
 fn with_small_entries() -> Sim {
     let mut sim = Sim::new(2);
-    sim.write_at(Level::COPIES);
     sim.limits = PlanLimits {
         service: 30_000,
         entry: 200_000,
@@ -118,14 +117,14 @@ fn a_service_that_cannot_be_planned_says_so_and_holds_up_no_other() {
     let state = sim.state.clone();
     for service in state.services() {
         let why = why_too_large(sim.limits, &state, service.id, sim.now, &mut sim.ids);
-        let says_so = why.is_some_and(|why| why.contains("--level newest"));
+        let says_so = why.is_some_and(|why| why.contains("fewer replicas"));
         assert_eq!(says_so, service.spec.name == "large");
         assert_eq!(says_so, state.tasks_of_service(service.id).next().is_none());
     }
 }
 
 #[test]
-fn very_many_copies_of_a_spec_need_the_level_at_which_tasks_share_it() {
+fn a_large_spec_may_have_very_many_replicas() {
     let mut sim = with_small_entries();
     let mut web = large("web", 1);
     web.task
@@ -133,10 +132,7 @@ fn very_many_copies_of_a_spec_need_the_level_at_which_tasks_share_it() {
         .env
         .push(format!("MORE={}", "x".repeat(100_000)));
     add(&mut sim, web);
-    let scale = |sim: &Sim| admit::scale_services(&sim.state, &[("web".into(), 10_000)]);
-    assert!(scale(&sim).unwrap_err().to_string().starts_with("E_LEVEL"));
-    sim.write_at(Level::SHARED_SPECS);
-    assert!(scale(&sim).is_ok());
+    assert!(admit::scale_services(&sim.state, &[("web".into(), 10_000)]).is_ok());
 }
 
 #[test]

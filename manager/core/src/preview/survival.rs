@@ -113,15 +113,6 @@ pub(super) fn survive_within(
         let message = format!("stack {namespace} has no services: `rswarm stack ls` shows the stacks");
         return Err(Refusal::new(RefusalKind::NotFound, message));
     }
-    // Without homes, a task would start elsewhere without its files, and the simulation would count that as survival.
-    if (services.iter()).any(|service| {
-        crate::state::volumes::on_disk(&service.spec.task)
-            .next()
-            .is_some()
-    }) {
-        let subject = format!("stack {namespace} has volumes, and answers about their loss");
-        admit::level::has(state, model::Level::HOMES, &subject)?;
-    }
     services.iter().for_each(|service| whole.follow(service.id));
     whole.widen_rollouts();
     let is_settled = settle(&mut whole, &services, &mut budget, ids);

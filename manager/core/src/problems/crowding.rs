@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use model::object::{Service, SlotKey, Task};
 use model::problem::ProblemKind;
 use model::spec::{IMAGE_VOLUME_LABEL, Mount, MountKind, ServiceMode};
-use model::{Level, NodeId, template};
+use model::{NodeId, template};
 
 use super::findings::{Findings, service_object};
 use crate::schedule::{filter, managers};
@@ -61,7 +61,7 @@ impl MemberCrowd {
                 && filter::suits(node, &service.spec.task)
                 && !managers::is_kept_off(state, node, service)
         });
-        if state.level() < Level::CROWDED_MEMBERS || fitting.nth(QUORUM_MIN - 1).is_none() {
+        if fitting.nth(QUORUM_MIN - 1).is_none() {
             return;
         }
         let (name, host) = (&service.spec.name, host_name(state, self.node));

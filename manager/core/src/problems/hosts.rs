@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use model::Level;
 use model::node_facts::{DiskFacts, HiddenFolder, NodeFacts};
 use model::object::{Node, Object};
 use model::problem::{AffectedObject, ProblemKind as K, Severity};
@@ -13,7 +12,7 @@ use crate::allocate::{hidden_routes, is_unavoidable};
 use crate::state::State;
 use crate::state::volumes::{owner, tasks_on_node_with};
 
-/// `facts` is absent until the node has reported, and for a node with an earlier release.
+/// `facts` is absent until the node has reported.
 pub(super) fn find(state: &State, facts: Option<&NodeFacts>, node: &Node, name: &str, out: &mut Findings) {
     of_routes(state, node, name, out);
     let Some(facts) = facts else {
@@ -26,10 +25,8 @@ pub(super) fn find(state: &State, facts: Option<&NodeFacts>, node: &Node, name: 
                 format!("rswarm system df # on {name}"),
             );
         }
-        if node.description.level >= Level::NODE_FACTS {
-            for kind in [K::DiskUnwritable, K::FirewallBlocks, K::DiskShort] {
-                out.cannot_tell(kind, name);
-            }
+        for kind in [K::DiskUnwritable, K::FirewallBlocks, K::DiskShort] {
+            out.cannot_tell(kind, name);
         }
         return;
     };

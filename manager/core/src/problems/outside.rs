@@ -1,6 +1,5 @@
 //! The problems with what the leader calls outside the cluster: followed repositories and images, credential helpers, and receivers.
 
-use model::Level;
 use model::problem::ProblemKind as K;
 
 use super::findings::{Findings, object};
@@ -38,9 +37,7 @@ fn renewals(state: &State, observed: &Observed<'_>, out: &mut Findings) {
 }
 
 pub(super) fn find(state: &State, observed: &Observed<'_>, out: &mut Findings) {
-    if state.level() >= Level::FAILED_RENEWALS {
-        renewals(state, observed, out);
-    }
+    renewals(state, observed, out);
     for follow in state.follows().filter(|follow| follow.paused.is_empty()) {
         // A parent reports the outage of the server for all its children.
         let parent = follow.parent.as_ref().and_then(|name| state.follow(false, name));

@@ -396,7 +396,7 @@ fn failed_rollout<'a>(
 /// `used_ports`: the numbers that a program of any node uses. The text names no program, because users of a stack read it.
 fn of_ports(state: &State, service: &Service, used_ports: &BTreeSet<u16>, out: &mut Findings) {
     let taken = (service.endpoint.ports.iter())
-        .filter(|_| service.holds_ports(state.level()))
+        .filter(|_| service.holds_ports())
         .filter(|port| port.mode == PublishMode::Ingress && used_ports.contains(&port.published))
         .find_map(|port| Some((port.published, host_ports::holder(state, port)?.0)));
     let of_task = |task: &Arc<Task>| {

@@ -41,16 +41,13 @@ struct Watch {
 }
 
 impl Watch {
-    fn new(level: Level) -> Self {
+    fn new() -> Self {
         let mut watch = Self::default();
         (watch.observed.now, watch.observed.leader) = (Timestamp(1_000_000), Some(NodeId(1)));
         let mut request = admit::ClusterRequest::default();
         request.description.level = Level::OURS;
         let made = admit::init_cluster(&watch.state, &request, NodeId(1), Timestamp(0), &mut Counter(9));
         watch.commit(made.unwrap().txn);
-        let mut cluster = (**watch.state.cluster().unwrap()).clone();
-        cluster.level = level;
-        watch.put(Object::Cluster(cluster.into()));
         (1..=3).for_each(|id| watch.node(id, NodeState::Ready));
         watch
     }
@@ -177,7 +174,7 @@ fn a_service_has_a_problem_only_if_nobody_asked_for_its_state() {
         ("sleeps", |s| s.is_asleep = true, Failed, crashed, 999, &[]),
     ];
     for (name, service, state, task, seconds, wanted) in rows {
-        let mut watch = Watch::new(Level::OURS);
+        let mut watch = Watch::new();
         watch.service(1, "shop", service);
         watch.after(0);
         watch.task(1, state, task);
@@ -187,7 +184,7 @@ fn a_service_has_a_problem_only_if_nobody_asked_for_its_state() {
 
 #[test]
 fn a_container_that_restarts_alone_can_be_in_a_crash_loop() {
-    let mut watch = Watch::new(Level::OURS);
+    let mut watch = Watch::new();
     watch.service(1, "shop", |_| ());
     for _ in 0..3 {
         watch.task(1, TaskState::Running, |t| {
@@ -204,7 +201,7 @@ fn a_container_that_restarts_alone_can_be_in_a_crash_loop() {
 
 #[test]
 fn the_advice_names_the_init_container_that_has_failed() {
-    let mut watch = Watch::new(Level::OURS);
+    let mut watch = Watch::new();
     watch.service(1, "shop", |_| ());
     for _ in 0..3 {
         watch.after(10);
@@ -220,7 +217,7 @@ fn the_advice_names_the_init_container_that_has_failed() {
 
 #[test]
 fn a_crash_loop_lasts_between_crashes_and_quotes_no_output() {
-    let mut watch = Watch::new(Level::OURS);
+    let mut watch = Watch::new();
     watch.service(1, "shop", |_| ());
     for _ in 0..3 {
         watch.after(10);
@@ -243,7 +240,7 @@ fn a_crash_loop_lasts_between_crashes_and_quotes_no_output() {
 
 /// A leader with an open crash loop.
 fn looping(crash: fn(&mut Task)) -> Watch {
-    let mut watch = Watch::new(Level::OURS);
+    let mut watch = Watch::new();
     watch.service(1, "shop", |_| ());
     (0..3).for_each(|_| {
         watch.after(10);
@@ -291,7 +288,7 @@ fn an_exit_with_code_0_is_no_crash() {
 
 #[test]
 fn a_long_silence_of_the_only_daemon_of_a_service_is_critical() {
-    let mut watch = Watch::new(Level::OURS);
+    let mut watch = Watch::new();
     watch.service(1, "shop", |_| ());
     watch.task(1, TaskState::Running, |_| ());
     let mut node = Node::clone(watch.state.node(NodeId(2)).unwrap());
@@ -311,7 +308,7 @@ fn a_long_silence_of_the_only_daemon_of_a_service_is_critical() {
 #[test]
 fn a_short_absence_does_not_begin_the_wait_anew() {
     for (absence, open) in [(5, 1), (45, 0)] {
-        let mut watch = Watch::new(Level::OURS);
+        let mut watch = Watch::new();
         for (state, seconds) in [
             (NodeState::Down, 40),
             (NodeState::Ready, absence),
@@ -337,7 +334,7 @@ fn an_unhealthy_task_is_not_explained_by_its_exit_code_or_log() {
 
 #[test]
 fn a_lost_host_is_one_problem_and_each_stack_sees_its_part() {
-    let mut watch = Watch::new(Level::OURS);
+    let mut watch = Watch::new();
     for (id, stack) in [(1, "shop"), (2, "blog")] {
         watch.service(id, stack, |_| ());
         watch.task(id, TaskState::Orphaned, |_| ());
@@ -369,7 +366,7 @@ fn a_lost_host_is_one_problem_and_each_stack_sees_its_part() {
 
 #[test]
 fn only_transitions_are_written_and_a_new_leader_continues_the_wait() {
-    let mut watch = Watch::new(Level::OURS);
+    let mut watch = Watch::new();
     watch.node(2, NodeState::Down);
     assert_eq!(watch.open_after(50), 0);
     watch.tracker = ProblemTracker::default();
@@ -390,7 +387,7 @@ fn only_transitions_are_written_and_a_new_leader_continues_the_wait() {
 
 #[test]
 fn an_unknown_fact_ends_no_problem() {
-    let mut watch = Watch::new(Level::OURS);
+    let mut watch = Watch::new();
     watch
         .observed
         .proxy_failures
@@ -406,24 +403,21 @@ fn an_unknown_fact_ends_no_problem() {
 }
 
 #[test]
-fn the_setting_shortens_the_wait_and_an_earlier_level_stores_nothing() {
+fn the_setting_shortens_the_wait() {
     let changes = admit::ClusterChanges {
         problem_wait: Some(Duration::from_secs(1)),
         ..Default::default()
     };
-    let (mut new, mut old) = (Watch::new(Level::OURS), Watch::new(Level::new(5)));
-    new.commit(admit::update_cluster(&new.state, None, &changes).unwrap().txn);
-    (10..50).for_each(|id| new.node(id, NodeState::Down));
-    assert_eq!([new.open_after(1), new.open_after(1)], [WRITES_MAX, 40]);
-    assert!(admit::update_cluster(&old.state, None, &changes).is_err());
-    old.node(2, NodeState::Down);
-    assert_eq!((old.open_after(999), old.list.len()), (0, 1));
+    let mut watch = Watch::new();
+    watch.commit(admit::update_cluster(&watch.state, None, &changes).unwrap().txn);
+    (10..50).for_each(|id| watch.node(id, NodeState::Down));
+    assert_eq!([watch.open_after(1), watch.open_after(1)], [WRITES_MAX, 40]);
 }
 
 #[test]
 fn the_clock_of_the_minority_is_wrong() {
     for (second, third, wrong) in [(0, 60_000, "h3"), (60_000, 61_000, "h1")] {
-        let mut watch = Watch::new(Level::OURS);
+        let mut watch = Watch::new();
         watch.observed.clock_offsets = BTreeMap::from([(NodeId(2), second), (NodeId(3), third)]);
         assert_eq!(watch.after(1), [K::ClockWrong]);
         assert_eq!(watch.list[0].subject, wrong);

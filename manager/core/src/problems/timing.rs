@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use model::object::{Access, AccessEntry, Key, Object};
 use model::problem::{ClusterProblem, Severity};
-use model::{AccessId, Level, Timestamp};
+use model::{AccessId, Timestamp};
 
 use super::findings::{AFFECTED_MAX, Findings, ProblemKey, key_of, limited};
 use crate::state::{State, problem_id};
@@ -147,18 +147,8 @@ fn has_other_objects(new: &ClusterProblem, old: &ClusterProblem) -> bool {
             .any(|o| known.get(&(&o.name, &o.kind, &o.stack)) < Some(&o.severity))
 }
 
-fn storable(state: &State, mut problem: ClusterProblem) -> ClusterProblem {
-    if state.level() < Level::REMEDIES {
-        problem
-            .affected
-            .iter_mut()
-            .for_each(|object| object.remedy.clear());
-    }
-    problem
-}
-
 fn write(state: &State, txn: &mut Txn, id: AccessId, problem: Option<&ClusterProblem>) {
-    if state.level() < Level::PROBLEMS || txn.actions.len() >= WRITES_MAX {
+    if txn.actions.len() >= WRITES_MAX {
         return;
     }
     let key = Key::Access(id);
@@ -167,7 +157,7 @@ fn write(state: &State, txn: &mut Txn, id: AccessId, problem: Option<&ClusterPro
         Some(problem) => Action::Put(Object::Access(Arc::new(Access {
             id,
             meta: state.access(id).map(|old| old.meta).unwrap_or_default(),
-            entry: AccessEntry::Problem(Box::new(storable(state, problem.clone()))),
+            entry: AccessEntry::Problem(Box::new(problem.clone())),
         }))),
         None => Action::Delete(key),
     });

@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use model::Timestamp;
 use model::access::Role;
 use model::object::{Token, TokenKind};
 use model::problem::{AffectedObject, ProblemKind as K};
-use model::{Level, Timestamp};
 
 use super::findings::{Findings, object};
 use super::observed::Observed;
@@ -106,8 +106,6 @@ fn absent_authors(state: &State, wall: Timestamp, out: &mut Findings) {
 }
 
 pub(super) fn find(state: &State, observed: &Observed<'_>, out: &mut Findings) {
-    if state.level() >= Level::TOKEN_ROTATION {
-        expiring(state, observed, out);
-        absent_authors(state, observed.wall_clock, out);
-    }
+    expiring(state, observed, out);
+    absent_authors(state, observed.wall_clock, out);
 }

@@ -301,11 +301,10 @@ pub(super) fn holds_port<'a>(state: &'a State, node: &Node, task: &Task) -> Opti
     if task.host_ports.is_empty() {
         return None;
     }
-    let level = state.level();
     state.tasks_of_node(node.id).find(|t| {
         !replaces(task, t)
             && !t.status.state.is_terminal()
-            && (t.host_ports.iter()).any(|have| task.host_ports.iter().any(|want| have.collides(want, level)))
+            && (t.host_ports.iter()).any(|have| task.host_ports.iter().any(|want| have.collides(want)))
     })
 }
 

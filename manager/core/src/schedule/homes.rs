@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use model::object::{Handover, Node, NodeState, Service, Task, Volume, WorkKind};
 use model::spec::{MountKind, TaskSpec, VolumeScope};
-use model::{Bytes, Level, NodeId};
+use model::{Bytes, NodeId};
 
 use super::constraint::all_hold;
 use super::survey::{Survey, earlier_tasks, has_one_task, survey};
@@ -55,7 +55,7 @@ impl VolumeNeeds {
         }
         let mut surveys: Vec<Survey> = Vec::with_capacity(task.spec.mounts().count());
         let mut is_shared = false;
-        for (name, mount) in volumes::of_task(task).filter(|_| state.level() >= Level::HOMES) {
+        for (name, mount) in volumes::of_task(task) {
             if surveys.iter().all(|s| s.volume.name != name) {
                 is_shared |= !mount.is_named_by_slot();
                 surveys.push(survey(state, (task, earlier), name, mount));

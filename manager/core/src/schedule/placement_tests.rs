@@ -9,7 +9,7 @@ use model::spec::{
     ServiceSpec, TaskSpec, UpdateOrder,
 };
 use model::task_state::{DesiredState, TaskState};
-use model::{Bytes, Level, NanoCpus, NodeId};
+use model::{Bytes, NanoCpus, NodeId};
 
 use crate::orchestrate::even_out::SERVICES_AT_ONCE;
 use crate::orchestrate::tests::{Sim, node, spec};
@@ -38,18 +38,9 @@ fn put(sim: &mut Sim, object: Object) {
     });
 }
 
-/// A cluster at the newest level (format version).
-fn cluster(nodes: u128) -> Sim {
-    let mut sim = Sim::new(nodes);
-    let mut cluster = (**sim.state.cluster().expect("made")).clone();
-    cluster.level = Level::OURS;
-    put(&mut sim, Object::Cluster(cluster.into()));
-    sim
-}
-
 /// Creates a cluster whose nodes have these amounts of memory, in GiB.
 fn sized(memory: &[u64]) -> Sim {
-    let mut sim = cluster(0);
+    let mut sim = Sim::new(0);
     for (id, gib) in (1u128..).zip(memory) {
         let mut host = node(id, &format!("n{id}"));
         (host.description.memory, host.description.cpus) = (Bytes(gib * GIB), NanoCpus(64_000_000_000));
@@ -115,7 +106,7 @@ fn binpack_opens_another_node_only_when_one_is_full() {
 
 #[test]
 fn twelve_tasks_over_zones_and_racks_are_two_a_rack() {
-    let mut sim = cluster(0);
+    let mut sim = Sim::new(0);
     for id in 1..=12u128 {
         let mut host = node(id, &format!("n{id}"));
         // Two zones with three racks each, of unequal size.
@@ -138,7 +129,7 @@ fn twelve_tasks_over_zones_and_racks_are_two_a_rack() {
 
 #[test]
 fn a_service_with_one_task_per_node_can_update_start_first() {
-    let mut sim = cluster(3);
+    let mut sim = Sim::new(3);
     let mut web = named("web", 3);
     web.task.placement.max_replicas_per_node = 1;
     web.update.order = UpdateOrder::StartFirst;
@@ -162,7 +153,7 @@ fn services_are_kept_together_and_apart() {
         spec.task.placement.affinity = affinity.iter().map(|a| (*a).to_owned()).collect();
         spec
     };
-    let mut sim = cluster(3);
+    let mut sim = Sim::new(3);
     sim.create(with("web", 2, &["service==db"]));
     assert_eq!(on(&sim, "web"), [0, 0], "there is no db yet");
     let why = &live(&sim)[0].status.error;
@@ -191,7 +182,7 @@ fn services_are_kept_together_and_apart() {
 
 #[test]
 fn generic_resources_are_counted_and_named_ones_have_one_owner() {
-    let mut sim = cluster(0);
+    let mut sim = Sim::new(0);
     let mut host = node(1, "n1");
     host.description.generic = GenericResources::parse(["gpu=UUID1", "gpu=UUID2", "fpga=3"]).unwrap();
     put(&mut sim, Object::Node(host.into()));
@@ -224,7 +215,7 @@ fn generic_resources_are_counted_and_named_ones_have_one_owner() {
 
 #[test]
 fn a_task_waits_for_the_resource_that_it_names() {
-    let mut sim = cluster(0);
+    let mut sim = Sim::new(0);
     for (id, gpus) in [(1, ["gpu=A", "gpu=B", "gpu=C"]), (2, ["gpu=D", "gpu=E", "gpu=F"])] {
         let mut host = node(id, &format!("n{id}"));
         host.description.generic = GenericResources::parse(gpus).unwrap();
@@ -253,9 +244,6 @@ fn a_task_waits_for_the_resource_that_it_names() {
     }
     assert!(refusal(&mut sim, asks("four", 1, "7")).contains("cannot be a number"));
     assert!(refusal(&mut sim, asks("four", 1, "a b")).contains("no space"));
-    let mut old = Sim::new(1);
-    old.write_at(Level::new(4));
-    assert!(refusal(&mut old, asks("four", 1, "A")).contains("E_LEVEL"));
 }
 
 /// Why a service cannot be created; empty if it can.
@@ -276,7 +264,7 @@ fn tasks_are_spread_over_any_property_of_nodes() {
         ("Node.Labels.zone", 3),
         ("node.hostname", 2),
     ] {
-        let mut sim = cluster(2);
+        let mut sim = Sim::new(2);
         let mut odd = node(3, "n3");
         odd.description.platform.arch = "riscv64".into();
         odd.spec.labels.insert("zone".into(), "b".into());
@@ -287,10 +275,7 @@ fn tasks_are_spread_over_any_property_of_nodes() {
     }
     let mut packed = over("node.id");
     packed.task.placement.strategy = PlacementStrategy::Binpack;
-    assert!(refusal(&mut cluster(1), packed).contains("binpack"));
-    let mut old = Sim::new(1);
-    old.write_at(Level::new(4));
-    assert!(refusal(&mut old, over("node.role")).contains("E_LEVEL"));
+    assert!(refusal(&mut Sim::new(1), packed).contains("binpack"));
 }
 
 #[test]
@@ -310,17 +295,14 @@ fn a_port_is_published_once_at_each_address() {
         spec.endpoint.ports = addresses.iter().map(port).collect();
         spec
     };
-    for (level, first, second, are_apart) in [
-        (5, "192.0.2.1", "192.0.2.2", true),
-        (5, "192.0.2.1", "192.0.2.1", false),
-        (5, "192.0.2.1", "", false),
-        (5, "0.0.0.0", "192.0.2.2", false),
-        (4, "192.0.2.1", "192.0.2.2", false),
+    for (first, second, are_apart) in [
+        ("192.0.2.1", "192.0.2.2", true),
+        ("192.0.2.1", "192.0.2.1", false),
+        ("192.0.2.1", "", false),
+        ("0.0.0.0", "192.0.2.2", false),
     ] {
-        let row = format!("level {level}: {first} and {second}");
+        let row = format!("{first} and {second}");
         let [mut mesh, mut hosts] = [(); 2].map(|()| Sim::new(1));
-        mesh.write_at(Level::new(level));
-        hosts.write_at(Level::new(level));
         let twice = refusal(&mut mesh, publishes("one", Ingress, &[first, second]));
         assert_eq!(twice.is_empty(), are_apart, "{row}: {twice}");
         mesh.create(publishes("one", Ingress, &[first]));
@@ -357,7 +339,7 @@ fn preempted(sim: &Sim) -> BTreeMap<String, usize> {
 #[test]
 fn preemption_stops_as_few_tasks_of_the_lowest_priority_as_possible() {
     // Two nodes with four CPUs each.
-    let mut sim = cluster(2);
+    let mut sim = Sim::new(2);
     sim.create(urgent("low", 4, 0, 1));
     sim.create(urgent("mid", 4, 50, 1));
     assert_eq!(live(&sim).len(), 8, "full");
@@ -402,7 +384,7 @@ fn preemption_stops_as_few_tasks_of_the_lowest_priority_as_possible() {
 
 #[test]
 fn preemption_makes_room_for_all_replicas_and_keeps_it_for_them() {
-    let mut sim = cluster(4);
+    let mut sim = Sim::new(4);
     sim.create(urgent("low", 16, 1, 1));
     let before = sim.now;
     sim.create(urgent("web", 4, 90, 4));
@@ -429,7 +411,7 @@ fn preemption_makes_room_for_all_replicas_and_keeps_it_for_them() {
 
 #[test]
 fn preemption_also_frees_ports_and_generic_resources() {
-    let mut sim = cluster(0);
+    let mut sim = Sim::new(0);
     let mut host = node(1, "n1");
     host.description.generic = GenericResources::parse(["gpu=1"]).unwrap();
     put(&mut sim, Object::Node(host.into()));
@@ -447,7 +429,7 @@ fn preemption_also_frees_ports_and_generic_resources() {
 
 #[test]
 fn a_task_that_fits_nowhere_preempts_no_other() {
-    let mut sim = cluster(2);
+    let mut sim = Sim::new(2);
     sim.create(urgent("low", 8, 0, 1));
     let mut web = urgent("web", 1, 90, 1);
     web.task.placement.constraints = vec!["node.labels.zone==x".into()];
@@ -469,7 +451,7 @@ mod random {
             nodes in 1u128..4,
             services in prop::collection::vec((1u32..5, 0u32..4, 1u64..4), 1..6),
         ) {
-            let mut sim = cluster(nodes);
+            let mut sim = Sim::new(nodes);
             for (at, (replicas, priority, cpus)) in services.iter().enumerate() {
                 // The cluster comes to rest after every step: a plan on its own result is empty.
                 sim.create(urgent(&format!("s{at}"), *replicas, *priority, *cpus));
@@ -572,7 +554,7 @@ fn counts(sim: &Sim) -> Vec<usize> {
 #[test]
 fn a_rebalance_fills_a_new_node_start_first_with_limited_parallel_moves() {
     for parallelism in [1, 3] {
-        let mut sim = cluster(3);
+        let mut sim = Sim::new(3);
         sim.create(named("web", 10));
         put(&mut sim, Object::Node(node(4, "n4").into()));
         assert_eq!(rebalance(&mut sim, parallelism, true), 2, "floor(10 / 4)");
@@ -608,7 +590,7 @@ fn live_of(sim: &Sim, service: &str) -> usize {
 
 #[test]
 fn new_and_returning_nodes_get_tasks_of_services_with_rebalance_on_join() {
-    let mut sim = cluster(3);
+    let mut sim = Sim::new(3);
     let asks = |name: &str| ServiceSpec {
         rebalance: Rebalance::OnJoin,
         ..named(name, 8)
@@ -645,7 +627,7 @@ fn new_and_returning_nodes_get_tasks_of_services_with_rebalance_on_join() {
 #[test]
 fn only_a_few_services_move_tasks_to_a_new_node_at_the_same_time() {
     let names = ["a", "b", "c", "d", "e", "f"];
-    let mut sim = cluster(2);
+    let mut sim = Sim::new(2);
     for name in names {
         sim.create(ServiceSpec {
             rebalance: Rebalance::OnJoin,
@@ -675,7 +657,7 @@ fn a_service_that_must_not_run_twice_has_no_optional_moves() {
         },
         ..named("web", 6)
     };
-    let mut sim = cluster(2);
+    let mut sim = Sim::new(2);
     sim.create(alone(Rebalance::Never));
     put(&mut sim, Object::Node(node(3, "n3").into()));
     let refused =
@@ -720,7 +702,7 @@ fn an_optional_move_preempts_no_task() {
 
 #[test]
 fn a_move_that_is_cancelled_at_once_is_not_started_again() {
-    let mut sim = cluster(2);
+    let mut sim = Sim::new(2);
     sim.create(ServiceSpec {
         rebalance: Rebalance::OnJoin,
         ..named("web", 4)
@@ -743,7 +725,7 @@ fn a_move_that_is_cancelled_at_once_is_not_started_again() {
 
 #[test]
 fn a_rebalance_moves_a_task_whose_last_move_has_failed() {
-    let mut sim = cluster(1);
+    let mut sim = Sim::new(1);
     sim.create(named("web", 2));
     let running: Vec<Task> = sim.running().into_iter().cloned().collect();
     sim.run(1);
@@ -762,7 +744,7 @@ fn a_rebalance_moves_a_task_whose_last_move_has_failed() {
 
 #[test]
 fn a_rebalance_is_refused_if_the_tasks_cannot_move() {
-    let mut sim = cluster(1);
+    let mut sim = Sim::new(1);
     let asks = |mode, strategy| {
         let mut spec = ServiceSpec {
             rebalance: Rebalance::OnJoin,
@@ -790,7 +772,7 @@ fn a_rebalance_is_refused_if_the_tasks_cannot_move() {
 
 #[test]
 fn a_move_is_cancelled_if_its_successor_never_starts() {
-    let mut sim = cluster(3);
+    let mut sim = Sim::new(3);
     let mut web = named("web", 8);
     web.update.progress_deadline = Duration::from_secs(60);
     sim.create(web);
@@ -811,7 +793,7 @@ fn a_move_is_cancelled_if_its_successor_never_starts() {
 
 #[test]
 fn a_rebalance_respects_spread_preferences_constraints_and_limits() {
-    let mut sim = cluster(0);
+    let mut sim = Sim::new(0);
     // Zone a has one node and zone b three. Each zone gets half of the tasks.
     for (id, zone) in [(1, "a"), (2, "b"), (3, "b"), (4, "b")] {
         let mut host = node(id, &format!("n{id}"));
@@ -838,7 +820,7 @@ fn a_rebalance_respects_spread_preferences_constraints_and_limits() {
 
 #[test]
 fn a_task_stays_if_its_successor_does_not_run() {
-    let mut sim = cluster(1);
+    let mut sim = Sim::new(1);
     let mut web = named("web", 2);
     web.task.restart.condition = model::spec::RestartCondition::None;
     sim.create(web);

@@ -172,7 +172,6 @@ fn is_of_a_move(state: &State, task: &Task) -> bool {
 
 /// The error text of a task that was stopped to make room for a task of higher priority.
 fn reason(task: &Task) -> String {
-    // Managers of level 3 recognise a preempted task by the first two words.
     format!("preempted by {} (priority {})", task.name(), task.spec.priority)
 }
 

@@ -100,7 +100,7 @@ pub(crate) fn survey(
     };
     // A task that was only prepared may not have made the folder yet.
     let has_folder = home.is_some_and(|home| used_on.get(&home).is_none_or(|ran| *ran));
-    let owner = owner::to_record(state, &name, Some(task));
+    let owner = Some(owner::to_record(state, &name, Some(task)));
     let size = (mount.size).unwrap_or_else(|| size_by_others(users.iter().copied(), &name));
     let mut volume = match known {
         Some(old) => Volume {

@@ -19,7 +19,7 @@ use model::spec::{
     CONFIG_MAX, ConfigRef, ConfigSpec, FailureAction, FileTarget, NetworkAttachment, NetworkSpec,
     PROJECT_FILE_LABEL, Reading, SecretDriver, SecretRef, SecretSpec, ServiceMode, ServiceSpec, StackSpec,
 };
-use model::{ConfigId, Level, NetworkId, SecretId, TaskId};
+use model::{ConfigId, NetworkId, SecretId, TaskId};
 
 use crate::admit::{self, Admitted, Refusal, StackVerdict};
 use crate::orchestrate::tests::{Sim, spec};
@@ -685,34 +685,14 @@ fn a_stack_keeps_its_reading_until_the_user_changes_it() {
 }
 
 #[test]
-fn a_lower_level_has_no_history_and_its_stacks_get_one_with_their_next_change() {
+fn a_stored_stack_without_a_history_gets_one_with_its_next_change() {
     let mut sim = Sim::new(2);
-    sim.write_at(Level::new(4));
     sim.deploys(shop("one", "first"), false);
     let compose = StackSpec {
         reading: Reading::Compose,
         ..shop("one", "first")
     };
-    for refused in [
-        sim.tries(shop("two", "first"), false),
-        sim.tries(compose.clone(), false),
-        sim.tries_back(None),
-    ] {
-        assert!(refusal(refused).contains("--level newest"));
-    }
-    let mut fewer = shop("one", "first");
-    fewer.services.remove(0);
-    fewer.configs.clear();
-    assert_eq!(told(&sim.tries(fewer, true).unwrap()), "-web");
-    assert!(
-        admit::remove_stacks(&sim.state, &["shop".into()])
-            .unwrap()
-            .warnings
-            .is_empty()
-    );
-    assert_eq!(sim.state.stacks().count(), 0);
-
-    sim.write_at(Level::PROJECTS);
+    sim.reopen(|object| (!matches!(object, Object::Stack(_))).then_some(object));
     assert!(refusal(sim.tries_back(None)).contains("no history yet"));
     assert!(refusal(sim.tries(compose, false)).contains("has the Swarm dialect"));
     let objects = |sim: &Sim| -> BTreeMap<String, Key> {

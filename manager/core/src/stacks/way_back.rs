@@ -63,7 +63,7 @@ pub fn last_good(state: &State, stack: &Stack) -> Option<u64> {
 }
 
 /// The last success before a deploy at which the services of that deploy worked. The lasting fault of another service must not
-/// cost them their later versions. A revision from a level without results counts as a success.
+/// cost them their later versions. A revision without a result counts as a success.
 pub(crate) fn last_working<'a>(stack: &'a Stack, deploy: &DeployRecord) -> Option<&'a StackRevision> {
     let until = |number: u64| stack.history.iter().rev().filter(move |r| r.number <= number);
     let mut own = until(deploy.revision).next()?.changed.clone();

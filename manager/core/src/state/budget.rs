@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use model::ServiceId;
 use model::fields::EncodedSize;
 use model::object::{Object, Service, Task};
-use model::{Level, ServiceId};
 
 use super::State;
 
@@ -24,8 +24,8 @@ pub(crate) struct Budget {
     share: usize,
     total: usize,
     used: BTreeMap<ServiceId, usize>,
-    /// The size of the spec of each revision with a changed task.
-    specs: BTreeMap<(ServiceId, u64), usize>,
+    /// The revisions whose spec is counted.
+    specs: BTreeSet<(ServiceId, u64)>,
     /// The service whose step is being planned. Volumes count for it.
     present: Option<ServiceId>,
     /// Services that get no step in this plan.
@@ -81,27 +81,14 @@ impl Budget {
         let bytes = match is {
             Some(Object::Task(task)) => {
                 service = Some(task.service);
-                let shares_specs = state.level() >= Level::SHARED_SPECS;
-                let spec = *self
-                    .specs
-                    .entry((task.service, task.spec_version))
-                    .or_insert_with(|| {
-                        let is_stored = || {
-                            state.task(task.id).is_some()
-                                || (state.tasks_of_service(task.service))
-                                    .any(|t| t.spec_version == task.spec_version)
-                        };
-                        if shares_specs && is_stored() {
-                            return 0;
-                        }
-                        let bytes = task.spec.encoded_size() + task.service_labels.encoded_size();
-                        if shares_specs {
-                            once = bytes;
-                            return 0;
-                        }
-                        bytes
-                    });
-                spec + without_spec(task)
+                let is_stored = || {
+                    state.task(task.id).is_some()
+                        || (state.tasks_of_service(task.service)).any(|t| t.spec_version == task.spec_version)
+                };
+                if self.specs.insert((task.service, task.spec_version)) && !is_stored() {
+                    once = task.spec.encoded_size() + task.service_labels.encoded_size();
+                }
+                without_spec(task)
             }
             Some(Object::Service(object)) => {
                 service = Some(object.id);

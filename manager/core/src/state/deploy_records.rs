@@ -8,7 +8,7 @@ use model::object::{
 };
 use model::spec::{DependencyCondition, ServiceSpec};
 use model::standing::ServiceView;
-use model::{Level, ServiceId, Timestamp};
+use model::{ServiceId, Timestamp};
 
 use super::State;
 use super::migrations::cuts_run;
@@ -142,8 +142,7 @@ pub(super) fn with_new_result(
     occasion: &Occasion,
 ) -> Stack {
     let back_to = occasion.back_to;
-    let last = stack.history.last().cloned();
-    let Some(revision) = last.filter(|_| before.level() >= Level::DEPLOY_RESULTS) else {
+    let Some(revision) = stack.history.last().cloned() else {
         return stack;
     };
     let replaced = BTreeMap::from_iter(changes.iter().filter_map(replacement));

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use model::ServiceId;
 use model::object::{Key, LoginMove, Service, UpdateState};
 use model::route_ports::PortStanding;
 use model::spec::{LoginAddress, RouteAuth, ServiceMode, TaskPort};
-use model::{Level, ServiceId};
 
 use super::{Kind, State};
 
@@ -54,7 +54,6 @@ pub(super) fn renewed(before: &State, after: &State, service: &Service) -> Vec<L
             Some(known) => known.earlier_service,
             None => server(before, from).map(|server| server.id),
         };
-        let earlier_service = earlier_service.filter(|_| after.level() >= Level::KEPT_LOGINS);
         let stays = earlier_service.is_some() || server(after, from).is_some();
         let works = stays && (known.is_some() || is_open(before, from));
         if (from.service, from.port) == (to.service, to.port) || !works {

@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use model::ServiceId;
 use model::object::{Key, RouteHandover, Service};
 use model::route_ports::resolve_port;
 use model::spec::{PublishMode, Route};
-use model::{Level, ServiceId};
 
 use super::stack_names::stack_of_service;
 use super::{Kind, State};
@@ -63,8 +63,8 @@ pub(crate) fn handovers(
         let taken = |route: &Route| {
             let found = earlier.get(&route.name()).cloned();
             let found = found.or_else(|| renamed_route(&earlier, now().flat_map(|s| &s.spec.routes), route));
-            let (was, way) = found
-                .or_else(|| wider_route((before, after), service, route, neighbours.get(&route.host)?))?;
+            let (was, way) =
+                found.or_else(|| wider_route(after, service, route, neighbours.get(&route.host)?))?;
             let uncovers = removed
                 .iter()
                 .any(|(old, to)| to.from == way.from && route.uncovers(old));
@@ -97,8 +97,7 @@ fn handover_of_ports(
 /// Whether `new` has the names, addresses and published ports of `old`, so that the tasks of either can answer. Nodes do not know the
 /// `allow_from` of a removed service.
 pub(crate) fn may_answer_ports(after: &State, old: &Service, new: &Service) -> bool {
-    after.level() >= Level::WIDER_HANDOVERS
-        && !new.spec.discovery.names.is_empty()
+    !new.spec.discovery.names.is_empty()
         && new
             .endpoint
             .ports
@@ -166,7 +165,7 @@ fn routes_of_hosts<'a>(
 
 /// The route that has answered the paths of a `new` one so far. The rules of one stack never apply to the tasks of another.
 fn wider_route(
-    (state, after): (&State, &State),
+    after: &State,
     taker: &Service,
     new: &Route,
     of_host: &[(&Service, Route)],
@@ -175,7 +174,7 @@ fn wider_route(
     let (service, old) = wider.max_by_key(|(_, old)| old.path.len())?;
     if stack_of_service(service) != stack_of_service(taker) {
         // Guards never wait.
-        let may_wait = state.level() >= Level::WIDER_HANDOVERS && old.keeps_guards_of(new);
+        let may_wait = old.keeps_guards_of(new);
         return may_wait.then(|| (old.clone(), RouteHandover::withholding(service.id, new)));
     }
     // The new route cannot strip only a part of its path.

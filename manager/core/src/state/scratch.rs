@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use model::object::{Key, Object, Service, Task};
 use model::spec::{Labels, ServiceSpec, TaskSpec};
-use model::{Level, ServiceId, TaskId};
+use model::{ServiceId, TaskId};
 
 use super::State;
 use super::apply::naming_oldest_revision;
@@ -168,9 +168,6 @@ impl Scratch {
 
     /// Begins a handover for each route that the decision has given to another service. A later call replaces the result.
     pub(crate) fn record_moved_routes(&mut self) {
-        if self.origin.level() < Level::READY_ROUTES {
-            return;
-        }
         let changed = Vec::from_iter(self.touched_services());
         for (id, handovers) in moved_routes::handovers(&self.origin, &self.now, &changed) {
             self.edit_service(id, |s| s.route_handovers = handovers);
@@ -187,9 +184,6 @@ impl Scratch {
 
     /// Adds a revision to each stack that the decision has changed, unless it has deleted the record of the stack.
     fn record_stacks(&mut self) {
-        if self.origin.level() < Level::PROJECTS {
-            return;
-        }
         let mut stacks: BTreeMap<String, Vec<Change>> = BTreeMap::new();
         stacks.extend((self.occasion.reading.iter()).map(|(name, _)| (name.clone(), Vec::new())));
         for (key, Touched { was, is, .. }) in &self.touched {
@@ -226,7 +220,6 @@ impl Scratch {
             actions: Vec::with_capacity(self.touched.len()),
         };
         let mut deletes = Vec::new();
-        let names_revisions = self.origin.level() >= Level::SHARED_SPECS;
         for (key, Touched { was, is, .. }) in self.touched {
             if is_same(was.as_ref(), is.as_ref()) {
                 continue;
@@ -239,10 +232,8 @@ impl Scratch {
                     txn.actions
                         .insert(0, Action::Put(Object::Stack(Arc::new(logged))));
                 }
-                Some(mut object) => {
-                    if names_revisions {
-                        object = naming_oldest_revision(object, was.as_ref());
-                    }
+                Some(object) => {
+                    let object = naming_oldest_revision(object, was.as_ref());
                     txn.actions.push(Action::Put(without_history(object)));
                 }
                 None => deletes.push(Action::Delete(key)),

@@ -15,10 +15,10 @@ use model::object::{
     STACK_REVISIONS_MAX, Service, SourceRole, Stack, StackRevision,
 };
 use model::spec::{Life, RUNS_LABEL, Reading, Release, ServiceMode, ServiceSpec, StackOrigin, StackSource};
-use model::{Level, NodeId, StackId, Timestamp};
+use model::{NodeId, StackId, Timestamp};
 
 use super::occasion::Occasion;
-use super::{State, deploy_records, name_key, stored_steps};
+use super::{State, deploy_records, name_key, replay, stored_steps};
 use crate::txn::Change;
 
 /// Upper bound of the size of a key, and of the fields of an object beside its spec, in bytes.
@@ -248,8 +248,7 @@ fn new_home(before: &State, stack: &Stack, source: &StackSource, changes_origin:
         Some(home) => before.node(home).is_none(),
         None => !before.stack_objects(&stack.name).any(is_service),
     };
-    let is_allowed = source.trusted_owner.is_some() && before.level() >= Level::PROJECT_HOMES;
-    (is_allowed && (is_open || changes_origin)).then_some(id)
+    (source.trusted_owner.is_some() && (is_open || changes_origin)).then_some(id)
 }
 
 /// Whether a fresh copy has replaced a folder in which the stack writes. The next `up` finds the data by the id of that copy.
@@ -342,7 +341,7 @@ pub(super) fn remembering(state: &State, logged: &Stack, now: Timestamp) -> Stac
         let hooks = state.release(&logged.name).map_or(&[][..], |r| &r.deploy_hooks);
         last.before.clone_from(&begun.before);
         last.before
-            .extend(old.map(|object| without_status(object, hooks, state.level())));
+            .extend(old.map(|object| without_status(state, object, hooks)));
     }
     stack.history.splice(..0, earlier);
     stack.forget_before(stack.oldest);
@@ -352,7 +351,7 @@ pub(super) fn remembering(state: &State, logged: &Stack, now: Timestamp) -> Stac
 
 /// Leaves out the rollout and the earlier specs of a service. A hook keeps its last run, which a rollback needs.
 /// A service of a project keeps its virtual addresses, so that it can return to them.
-fn without_status(object: Object, hooks: &[String], level: Level) -> Object {
+fn without_status(state: &State, object: Object, hooks: &[String]) -> Object {
     let Object::Service(service) = &object else {
         return object;
     };
@@ -361,7 +360,7 @@ fn without_status(object: Object, hooks: &[String], level: Level) -> Object {
         .as_ref()
         .filter(|_| service.spec.labels.contains_key(RUNS_LABEL) || hooks.contains(&service.spec.name));
     let mut endpoint = Endpoint::default();
-    if level >= Level::PROJECT_NETWORKS && service.spec.task.life() == Life::Compose {
+    if replay::history_keeps_addresses(state) && service.spec.task.life() == Life::Compose {
         endpoint.vips.clone_from(&service.endpoint.vips);
     }
     Object::Service(Arc::new(Service {

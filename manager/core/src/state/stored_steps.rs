@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use model::Level;
 use model::object::{DeployResult, DeployStage, Object, Service, Stack};
 
 use super::deploy_records::replacement;
@@ -14,7 +13,6 @@ impl State {
     pub(crate) fn is_hook(&self, service: &Service) -> bool {
         let name = &service.spec.name;
         service.spec.mode.is_job()
-            && self.level() >= Level::DEPLOY_STEPS
             && stack_of_service(service)
                 .and_then(|stack| self.release(stack))
                 .is_some_and(|own| own.deploy_hooks.contains(name) || own.rollback_hooks.contains(name))

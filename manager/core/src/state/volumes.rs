@@ -16,7 +16,7 @@ use model::object::{
 };
 use model::spec::{DiskVolume, Mount, TaskSpec, VolumeScope};
 use model::task_state::TaskState;
-use model::{Bytes, Level, NodeId, ServiceId, Timestamp, template};
+use model::{Bytes, NodeId, ServiceId, Timestamp, template};
 
 use crate::state::{Scratch, State, is_closed, is_stranded, volume_id};
 
@@ -129,7 +129,7 @@ pub(crate) fn has_data_on_its_node(state: &State, task: &Task) -> bool {
 /// Whether a task on a drained node has data there that the managers will move.
 pub(crate) fn waits_for_move(state: &State, task: &Task) -> bool {
     let here = || known_to(state, task).filter(|v| v.home.is_some() && v.home == task.node);
-    state.level() >= Level::COPIES && here().any(|v| v.may_have_data) && !here().any(|v| is_stranded(v))
+    here().any(|v| v.may_have_data) && !here().any(|v| is_stranded(v))
 }
 
 /// Whether an outcome is that of a move that has failed.
@@ -367,7 +367,7 @@ fn withdraw_first_claims(scratch: &mut Scratch, home: NodeId, used: &VolumeClaim
 
 /// Forgets the volumes with the scope `node` that no service uses any more. Their folders stay on the nodes.
 pub(crate) fn forget_unused(scratch: &mut Scratch) {
-    if scratch.level() < Level::HOMES || !scratch.volumes().any(|v| v.scope == VolumeScope::Node) {
+    if !scratch.volumes().any(|v| v.scope == VolumeScope::Node) {
         return;
     }
     let of_services = scratch.services().flat_map(|s| shared_by(s));

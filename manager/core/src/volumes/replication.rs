@@ -37,7 +37,7 @@ mod tests;
 use std::collections::BTreeSet;
 
 use model::object::{Activity, Availability, Listening, Object, Task, Volume};
-use model::{Level, NodeId, Timestamp, VolumeId};
+use model::{NodeId, Timestamp, VolumeId};
 
 pub use assignments::{assignments, nodes_with_new_assignments};
 pub(crate) use details::{VolumeCondition, conditions};
@@ -76,9 +76,6 @@ pub struct ReplicationPlan {
 
 /// Plans the next transaction. After it is applied, the next plan is empty, unless several hundred volumes had to change.
 pub fn plan(state: &State, reports: &mut VolumeReports, now: Timestamp) -> ReplicationPlan {
-    if state.level() < Level::COPIES {
-        return ReplicationPlan::default();
-    }
     reports.observe(state);
     let mut open = candidates(state, reports);
     if open.is_empty() && state.removal_records().next().is_none() {

@@ -106,19 +106,16 @@ impl Sim {
 }
 
 #[test]
-fn updates_leave_a_task_with_its_volume_at_every_level() {
-    for level in [Level::FIRST_RELEASE, Level::HOMES] {
-        let mut sim = Sim::new(3);
-        sim.write_at(level);
-        sim.create(service("web", 1, &["data"]));
-        let home = sim.host_of("web");
-        for _ in 0..4 {
-            sim.update(|s| s.task.force_update += 1);
-            sim.run(30);
-            assert_eq!(sim.host_of("web"), home, "level {level}");
-        }
-        assert_eq!(sim.state.volumes().count(), usize::from(level == Level::HOMES));
+fn updates_leave_a_task_with_its_volume() {
+    let mut sim = Sim::new(3);
+    sim.create(service("web", 1, &["data"]));
+    let home = sim.host_of("web");
+    for _ in 0..4 {
+        sim.update(|s| s.task.force_update += 1);
+        sim.run(30);
+        assert_eq!(sim.host_of("web"), home);
     }
+    assert_eq!(sim.state.volumes().count(), 1);
 }
 
 #[test]
@@ -313,11 +310,35 @@ fn raising_the_level_gives_each_volume_the_node_of_its_user() {
     }
     sim.write_at(Level::FIRST_RELEASE);
     sim.create(on(service("web", 1, &["data"]), "n2"));
-    let mut backup = service("backup", 1, &["data"]);
+    let mut backup = on(service("backup", 1, &["copy"]), "n1");
     backup.task.container.mounts[0].read_only = true;
     sim.create(backup);
-    assert_ne!(sim.host_of("backup"), 2);
     sim.create(service("many", 3, &["cache"]));
+    // Without records of volumes, the reader has got a folder of the same name on another node.
+    let mut mounts = sim.web().spec.task.container.mounts.clone();
+    mounts[0].read_only = true;
+    sim.edit_stored_services(|service| {
+        if service.spec.name == "backup" {
+            std::sync::Arc::make_mut(&mut service.spec)
+                .task
+                .container
+                .mounts
+                .clone_from(&mounts);
+        }
+    });
+    sim.reopen(|mut object| {
+        if let model::object::Object::Task(task) = &mut object {
+            let task = std::sync::Arc::make_mut(task);
+            task.volumes.clear();
+            if task.service_name == "backup" {
+                std::sync::Arc::make_mut(&mut task.spec)
+                    .container
+                    .mounts
+                    .clone_from(&mounts);
+            }
+        }
+        (!matches!(object, model::object::Object::Volume(_))).then_some(object)
+    });
     let changes = ClusterChanges {
         level: Some(Level::HOMES),
         ..ClusterChanges::default()
@@ -626,7 +647,6 @@ fn a_writer_in_a_folder_waits_for_the_task_of_a_removed_service() {
         create_source: true,
     };
     spec.task.placement.constraints = vec![format!("node.id=={}", sim.state.nodes().next().unwrap().id)];
-    sim.write_at(model::Level::OURS);
     sim.create(spec.clone());
     let gone = admit::remove_services(&sim.state, &["web".into()]);
     sim.admit(gone);
@@ -665,7 +685,6 @@ fn services_of_one_deploy_do_not_replace_each_other() {
 #[test]
 fn up_does_not_start_a_renamed_service_beside_its_orphan() {
     let mut sim = Sim::new(1);
-    sim.write_at(model::Level::OURS);
     for (name, volume, prune, is_refused) in [
         ("app_db", "data", false, false),
         ("app_other", "more", false, false),
@@ -703,7 +722,6 @@ fn up_does_not_start_a_renamed_service_beside_its_orphan() {
 #[test]
 fn a_service_that_joins_or_leaves_another_never_runs_twice() {
     let mut sim = Sim::new(1);
-    sim.write_at(Level::OURS);
     let (vpn, app) = (service("p_vpn", 1, &[]), service("p_app", 1, &["data"]));
     let mut both = vpn.clone();
     both.task.container_name = "vpn".into();
@@ -794,7 +812,6 @@ fn the_reservation_of_a_rejected_task_does_not_keep_its_successor_out() {
 #[test]
 fn a_host_that_was_installed_again_is_told_from_its_earlier_node() {
     let mut sim = Sim::new(1);
-    sim.write_at(Level::OURS);
     sim.create(service("web", 1, &["data"]));
     sim.node_seen(1, NodeState::Down);
     let new = crate::orchestrate::tests::node(2, "n1");

@@ -8,7 +8,7 @@ use manager_core::assignments::{self, IngressDiffs, Rounds, Views};
 use manager_core::network::challenge_acks::ChallengeAcks;
 use manager_core::network::connection_drains::ConnectionDrains;
 use model::assignment::AssignmentSet;
-use model::{Level, NodeId, Timestamp};
+use model::{NodeId, Timestamp};
 use parking_lot::Mutex;
 use proto::dispatch::{AssignmentsMessage, AssignmentsRequest};
 use proto::parts::SentLists;
@@ -70,8 +70,8 @@ struct SentAssignments {
     stream: u64,
     /// The last assignments, without the content of `lists`. None before the first message.
     set: Option<AssignmentSet>,
-    /// The services and the peers. None for an agent of an earlier version, which takes no parts.
-    lists: Option<SentLists>,
+    /// The services and the peers.
+    lists: SentLists,
 }
 
 impl Assignments {
@@ -104,7 +104,7 @@ impl Assignments {
         request: AssignmentsRequest,
     ) -> Result<NodeStream<AssignmentsMessage>, Status> {
         let session = request.session;
-        let lists = request.takes_parts.then(|| SentLists::new(request.held));
+        let lists = SentLists::new(request.held);
         let wake = self.sessions.wake_notification(node, &session)?;
         let (send, stream) = node_stream::queue(FRAMES_QUEUED);
         let mut streams = self.streams.lock();
@@ -118,7 +118,7 @@ impl Assignments {
         self: Arc<Self>,
         node: NodeId,
         session: String,
-        lists: Option<SentLists>,
+        lists: SentLists,
         wake: Arc<Notify>,
         send: NodeSender<AssignmentsMessage>,
     ) {
@@ -195,28 +195,18 @@ impl Assignments {
         drop(views);
         let full = sent.set.is_none() || is_leaving;
         let mut plain = wanted.clone();
-        if sent.lists.is_some() {
-            (plain.services, plain.peers) = Default::default();
-        }
+        (plain.services, plain.peers) = Default::default();
         let mut before = sent.set.take().unwrap_or_default();
         let ingress = std::mem::replace(&mut before.ingress, plain.ingress.clone());
         let mut diff = assignments::diff(&before, &plain);
         (diff.update.ingress, diff.remove_ingress) =
             self.ingress_diffs.lock().between(&ingress, &plain.ingress);
         sent.set = Some(plain);
-        let shares_specs = sent.lists.is_some() && state.level() >= Level::SHARED_SPECS;
-        let tasks = shares_specs.then(|| std::mem::take(&mut diff.update.tasks));
+        let tasks = std::mem::take(&mut diff.update.tasks);
         let (mut whole, mut specs) = (AssignmentsMessage::from(&diff), SharedSpecs::default());
-        (whole.tasks).extend(
-            tasks
-                .iter()
-                .flatten()
-                .map(|(_, task)| specs.write_task(task, || None)),
-        );
-        if let Some(lists) = &mut sent.lists {
-            let cut = self.lists.lock().of(&wanted);
-            lists.update(&cut, full, &mut whole);
-        }
+        (whole.tasks).extend(tasks.iter().map(|(_, task)| specs.write_task(task, || None)));
+        let cut = self.lists.lock().of(&wanted);
+        sent.lists.update(&cut, full, &mut whole);
         let (stream, is_news) = (
             (sent.node, sent.stream),
             full || whole != AssignmentsMessage::default(),

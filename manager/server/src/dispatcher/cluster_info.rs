@@ -9,7 +9,7 @@ use std::time::Duration;
 use manager_core::{State, admit};
 use model::object::{NodeRole, TunnelKey, VolumeClaim};
 use model::spec::NODE_VOLUMES_MAX;
-use model::{Level, NodeId, Timestamp};
+use model::{NodeId, Timestamp};
 use proto::{dispatch as wire, types};
 
 use crate::ca;
@@ -22,8 +22,6 @@ pub(super) struct ClusterInfo {
     authorities: String,
     issuer: String,
     epoch: u64,
-    /// Whether no host can go back to a release that would let the leases of tasks end.
-    wants_leases: bool,
     /// Nodes that are members of the Raft log.
     members: BTreeSet<NodeId>,
 }
@@ -78,28 +76,20 @@ impl ClusterInfo {
             authorities: security.map(ca::authorities).unwrap_or_default(),
             issuer: security.map(ca::current_issuer).unwrap_or_default(),
             epoch: security.map(|s| s.epoch).unwrap_or_default(),
-            wants_leases: state.level() >= Level::SILENT_DAEMONS,
             members: log.members().into_iter().map(|(_, node, ..)| node).collect(),
         }
     }
 }
 
 /// Whether a node must register again: the node was removed, its build does not support the format level of the
-/// cluster, or the node reported data that the state could not store until now.
-pub(super) fn must_register_again(
-    state: &State,
-    node: NodeId,
-    tunnel_key: Option<&TunnelKey>,
-    withheld_until: Option<Level>,
-) -> bool {
+/// cluster, or the state can now store its tunnel key.
+pub(super) fn must_register_again(state: &State, node: NodeId, tunnel_key: Option<&TunnelKey>) -> bool {
     let Some(known) = state.node(node) else {
         return true;
     };
-    let written = state.level();
     let lacks_key = known.description.tunnel_key.is_none()
         && tunnel_key.is_some_and(|key| admit::level::may_say_key(state, node, key));
-    let lacks_resources = withheld_until.is_some_and(|level| written >= level);
-    known.description.level < written || lacks_key || lacks_resources
+    known.description.level < state.level() || lacks_key
 }
 
 /// A change of `heartbeat` alone causes no message: each joining node changes it, and agents learn it from the answers to
@@ -116,7 +106,7 @@ pub(super) fn session_message(info: &NodeInfo, heartbeat: Duration, now: Timesta
         renew: info.must_renew_certificate,
         adopted: info.adopted.iter().map(Into::into).collect(),
         volume_duties: None,
-        wants_leases: info.cluster.wants_leases,
+        wants_leases: true,
         finds_volumes: true,
     }
 }

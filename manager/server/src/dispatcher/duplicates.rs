@@ -27,7 +27,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(50);
 const NAMED_FOR: Duration = Duration::from_secs(3600);
 /// Maximum number of refused copies that `rswarm info` names.
 const NAMED_MAX: usize = 8;
-/// Time after a refusal in which the copy may still call. A copy of an earlier release registers more often than this.
+/// Time after a refusal in which the copy may still call.
 const ACTIVE_FOR: Duration = Duration::from_secs(60);
 
 /// The daemons that this manager has kept out.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use manager_core::Action;
 use manager_core::nodes::node_health::{after_farewell, after_shutdown};
-use model::{Level, NodeId, Timestamp};
+use model::{NodeId, Timestamp};
 use tonic::Status;
 
 use super::Dispatcher;
@@ -18,10 +18,7 @@ impl Dispatcher {
         host_shuts_down: bool,
     ) -> Result<Duration, Status> {
         let state = self.log.read();
-        let Some(known) = state
-            .node(node)
-            .filter(|_| state.level() >= Level::SILENT_DAEMONS)
-        else {
+        let Some(known) = state.node(node) else {
             return Ok(Duration::ZERO);
         };
         let status = after_farewell(&state, known, host_shuts_down);
@@ -41,10 +38,7 @@ impl Dispatcher {
     /// Records that a host has ended all containers in a shutdown, so that no task and no standby waits for its leases.
     pub(crate) async fn take_shutdown(&self, node: NodeId, at: Timestamp) -> Result<(), Status> {
         let state = self.log.read();
-        let Some(status) = state
-            .node(node)
-            .and_then(|known| after_shutdown(&state, known, at))
-        else {
+        let Some(status) = state.node(node).and_then(|known| after_shutdown(known, at)) else {
             return Ok(());
         };
         drop(state);

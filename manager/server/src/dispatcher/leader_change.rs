@@ -71,6 +71,6 @@ async fn call(sessions: &Sessions, node: NodeId) {
     let connections = sessions.log.connections();
     let (channel, _open) = connections.separate(node, &connections.address(node, ""));
     let mut client = AnnouncementsClient::new(channel);
-    // A node of an older release refuses the call.
+    // A node that misses the call finds the leader by itself.
     let _ = tokio::time::timeout(CALL_LIMIT, client.new_leader(NewLeaderRequest {})).await;
 }

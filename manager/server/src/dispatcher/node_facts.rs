@@ -114,7 +114,7 @@ mod tests {
     #[test]
     fn only_two_heartbeats_in_a_row_show_a_wrong_clock() {
         for (name, sent, wanted) in [
-            ("an earlier release", [None, None], None),
+            ("no time", [None, None], None),
             ("one heartbeat", [None, Some(0)], None),
             ("a late heartbeat", [Some(99_999), Some(70_000)], Some(-1)),
             ("a clock ahead", [Some(160_000), Some(160_002)], Some(60_000)),

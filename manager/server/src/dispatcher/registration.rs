@@ -2,9 +2,9 @@
 
 use manager_core::admit::duplicate::DaemonRun;
 use manager_core::{Action, admit};
+use model::NodeId;
 use model::object::{NodeDescription, NodeStatus};
 use model::spec::GenericResources;
-use model::{Level, NodeId};
 use proto::dispatch as wire;
 use tonic::Status;
 
@@ -39,24 +39,12 @@ impl Dispatcher {
         let state = self.log.read();
         let heartbeat = self.sessions.heartbeat_period()?;
         let known = state.node(node).cloned().ok_or_else(|| removed(node))?;
-        let written = state.level();
-        let knows = admit::level::knows(written, &known.description.hostname, description.level);
+        let knows = admit::level::knows(state.level(), &known.description.hostname, description.level);
         knows.map_err(|e| Status::failed_precondition(e.to_string()))?;
         if !description.generic.is_sound() {
             tracing::warn!(%node, "ignoring the generic resources of the node, because their description is not valid");
             description.generic = GenericResources::default();
         }
-        // A field is left out until all managers know it, because older builds would drop it.
-        let mut withheld_until = None;
-        if written < Level::HOMES && std::mem::take(&mut description.volume_disk).0 > 0 {
-            withheld_until = Some(Level::HOMES);
-        }
-        if written < Level::OWN_USERS && std::mem::take(&mut description.cannot_map_users) {
-            withheld_until = withheld_until.or(Some(Level::OWN_USERS));
-        }
-        description.disk_is_short &= written >= Level::FIRST_RELEASE;
-        // The first heartbeats repeat the routes, and the leader keeps them until the level rises.
-        description.routes.retain(|_| written >= Level::HOST_ROUTES);
         // Heartbeats report the volumes.
         description.volumes.clone_from(&known.description.volumes);
         let tunnel_key = description.tunnel_key;
@@ -67,9 +55,7 @@ impl Dispatcher {
             used: known.status.used,
             ..NodeStatus::ready()
         };
-        let messages = self
-            .sessions
-            .open(&state, node, run, heartbeat, tunnel_key, withheld_until);
+        let messages = self.sessions.open(&state, node, run, heartbeat, tunnel_key);
         drop(state);
         self.descriptions.forget(node);
         self.volumes.reports().forget(node);

@@ -74,8 +74,6 @@ pub(super) struct NodeSession {
     duties: Vec<VolumeDuty>,
     /// Tunnel key that the agent reported. It is written to the cluster state as soon as no other node has it.
     pub(super) tunnel_key: Option<TunnelKey>,
-    /// The lowest level that can store a part of the node's description which the state lacks.
-    pub(super) withheld_until: Option<model::Level>,
     /// Whether the node must stop all its tasks, because the cluster is being removed.
     leaving: bool,
 }
@@ -109,8 +107,7 @@ impl Sessions {
             return;
         }
         sessions.retain(|node, session| {
-            let is_valid =
-                !must_register_again(&state, *node, session.tunnel_key.as_ref(), session.withheld_until);
+            let is_valid = !must_register_again(&state, *node, session.tunnel_key.as_ref());
             if !is_valid {
                 watch.end(*node);
                 session.wake.notify_one();
@@ -260,7 +257,6 @@ impl Sessions {
         run: u64,
         heartbeat: Duration,
         tunnel_key: Option<TunnelKey>,
-        withheld_until: Option<model::Level>,
     ) -> NodeStream<wire::SessionMessage> {
         let id = format!("{:032x}", RandomIds.next_id());
         let (messages, stream) = node_stream::queue(MESSAGES_QUEUED);
@@ -287,7 +283,6 @@ impl Sessions {
             sent: info,
             duties,
             tunnel_key,
-            withheld_until,
             leaving: false,
         };
         if let Some(old) = nodes.sessions.insert(node, session) {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use manager_core::{Action, State, Txn};
 use model::object::TaskStatus;
-use model::{Level, NodeId, TaskId};
+use model::{NodeId, TaskId};
 use proto::status;
 use tokio::sync::{mpsc, oneshot};
 use tonic::Status;
@@ -54,34 +54,12 @@ impl TaskReports {
         self.sessions.check(node, session)?;
         let state = self.log.read();
         let changes = updates.into_iter().filter_map(|(task, mut status)| {
-            // Older managers cannot store the output apart.
-            if state.level() < Level::COMPANIONS {
-                status.message = status.quoted_message().whole();
-                status.error = status.quoted_error().whole();
-                status.quote = None;
-            }
             if let Some(quote) = &mut status.quote {
                 shorten(&mut quote.of_message);
                 shorten(&mut quote.of_error);
             }
             shorten(&mut status.message);
             shorten(&mut status.error);
-            if let Some(container) = &mut status.container
-                && state.level() < Level::READY_ROUTES
-            {
-                container.route_ports = None;
-                container.check = model::object::CheckStanding::Unknown;
-            }
-            if let Some(container) = &mut status.container
-                && state.level() < Level::UNSTARTED_COMPANIONS
-            {
-                container.unstarted_companions.clear();
-            }
-            if let Some(container) = &mut status.container
-                && state.level() < Level::LISTENING
-            {
-                container.listening = None;
-            }
             changes_state(&state, node, task, &status).then_some(Action::TaskStatus { node, task, status })
         });
         let changes: Vec<Action> = changes.collect();

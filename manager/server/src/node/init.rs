@@ -9,7 +9,7 @@ use ipnet::IpNet;
 use manager_core::State;
 use manager_core::admit::{self, ClusterRequest};
 use model::object::{NodeDescription, NodeRole};
-use model::{ClusterId, Level, NodeId};
+use model::{ClusterId, NodeId};
 use proto::identity::{self, Credentials, NodeAddresses};
 
 use super::address::{bind, listen_address, node_addresses};
@@ -71,7 +71,7 @@ impl Manager {
             .unlock_key
             .clone_from(&request.cluster.security.unlock_key);
         let key = identity::new_key()?;
-        let route_list = (self.shared.route_list.get()).filter(|_| self.config().level >= Level::HOST_ROUTES);
+        let route_list = self.shared.route_list.get();
         let mut admitted = ClusterRequest {
             id: cluster,
             security,

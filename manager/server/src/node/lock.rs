@@ -80,17 +80,15 @@ impl Manager {
             let votes = (log.members().iter()).any(|(_, member, _, votes)| *member == node && *votes);
             let is_down = (log.read().node(node)).is_none_or(|n| n.status.is_away());
             let answer = if node == self.node_id() {
-                Some(Some(log.keys().lock_digest()))
+                Some(log.keys().lock_digest())
             } else {
-                (self.shared.connections.status(node, address, false).await).map(|status| status.lock)
+                (self.shared.connections.status(node, address, false).await).and_then(|status| status.lock)
             };
             match answer {
-                Some(Some(found)) if found == wanted_digest(log) => return true,
-                // An older build does not report its lock.
-                Some(None) => return false,
+                Some(found) if found == wanted_digest(log) => return true,
                 None if votes || is_down => return false,
                 // A new manager answers only when it has created its log.
-                Some(Some(_)) | None => tokio::time::sleep(PAUSE).await,
+                Some(_) | None => tokio::time::sleep(PAUSE).await,
             }
         }
     }

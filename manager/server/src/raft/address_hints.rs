@@ -35,7 +35,7 @@ impl Log {
         true
     }
 
-    /// Returns the members that answer where `node` says. An earlier release names none.
+    /// Returns the members that answer where `node` says.
     async fn exchange_addresses(&self, node: NodeId, address: &str) -> Vec<(NodeId, String)> {
         let mut client = RaftClient::new(self.connections.shared(node, address));
         let asked = client.exchange_addresses(self.member_addresses());

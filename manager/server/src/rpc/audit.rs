@@ -6,7 +6,7 @@ use std::time::Duration;
 use manager_core::audit::{self, AuditQuery};
 use model::access::Rights;
 use model::audit::{Actor, AuditedObject};
-use model::{Level, NodeId, Timestamp};
+use model::{NodeId, Timestamp};
 use proto::control::audit_client::AuditClient;
 use proto::control::audit_server::Audit;
 use proto::control::{
@@ -38,10 +38,9 @@ const PIECE_BYTES: usize = 256 * 1024;
 const POLLED: &str = "/rswarm.control.Control/JoinToken";
 
 impl Manager {
-    /// The audit log, if this node is a manager of a cluster that has one.
+    /// The audit log, if this node is a manager.
     fn audit_log(&self) -> Option<Arc<AuditLog>> {
-        let log = &self.cluster()?.log;
-        (log.read().level() >= Level::ACCESS).then(|| log.audit().clone())
+        Some(self.cluster()?.log.audit().clone())
     }
 
     /// Records that a call was refused. The record stays on this manager, and a flood of refusals is only counted.
@@ -108,12 +107,6 @@ impl Audit for AuditRpc {
         let (rights, query) = (RequestOrigin::of(&request).rights, request.into_inner());
         let log = &self.manager.require_cluster()?.log;
         let state = log.read();
-        if state.cluster().is_some() && state.level() < Level::ACCESS {
-            return Err(Status::failed_precondition(format!(
-                "the cluster has no audit log below feature level {}: upgrade all nodes, then run rswarm swarm update --level {0}",
-                Level::ACCESS
-            )));
-        }
         let search = SearchAuditRequest {
             query: Some(query.clone()),
             grants: rights.0.iter().map(ToString::to_string).collect(),

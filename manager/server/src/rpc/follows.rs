@@ -213,7 +213,7 @@ impl Follows for FollowsRpc {
         let seed = Confidential(base64::engine::general_purpose::STANDARD.encode(random_bytes::<32>()));
         cluster
             .writer
-            .write(move |state, _, _| follow::keep_age_seed(state, &seed))
+            .write(move |state, _, _| Ok(follow::keep_age_seed(state, &seed)))
             .await?;
         let state = cluster.log.read_latest().await?;
         let identity = age_keys::identity(&state, &stack, of_children)

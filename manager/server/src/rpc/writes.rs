@@ -288,8 +288,6 @@ impl Manager {
                 if let Some(id) = user.docker_deploy {
                     admit::join_docker_deploy(state, &mut admitted.txn, id, now);
                 }
-                let warning = admit::level::warning_below_first_release(state, &admitted.txn);
-                admitted.warnings.extend(warning);
                 if !admitted.txn.is_empty() {
                     let record = audit::record(state, &admitted.txn, &user.actor, user.path, wall_clock());
                     admitted.txn.actions.extend(record);

@@ -67,10 +67,10 @@ async fn a_forwarded_call_has_the_rights_that_the_leader_knows_of_its_user() {
             "{name}"
         );
     }
-    // Managers of earlier releases name no user in a call to a host. This node has no agent.
+    // A call to a host must name its user too.
     let mut host = proto::host::host_client::HostClient::new(manager.channel(&node).await.unwrap());
     let answer = host.disk_use(proto::host::DiskUseRequest {}).await;
-    assert_eq!(answer.unwrap_err().code(), Code::Unimplemented);
+    assert_eq!(answer.unwrap_err().code(), Code::PermissionDenied);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

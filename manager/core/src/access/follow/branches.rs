@@ -2,12 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use model::Level;
 use model::object::{AccessEntry, Follow, FollowedRepository, Key, Transient, TransientLife};
 
 use super::put;
 use crate::access::transients::{self, CHILDREN_MAX};
-use crate::admit::{Admitted, Refusal, level};
+use crate::admit::{Admitted, Refusal};
 use crate::state::{Scratch, State, follow_id};
 
 /// Maximum number of branches without a stack that the record of a parent names.
@@ -30,14 +29,6 @@ fn is_branch_name(text: &str) -> bool {
 /// Checks what a `stack follow` means for parents and children.
 pub(super) fn check_order(state: &State, name: &str, new: &FollowedRepository) -> Result<(), Refusal> {
     let (pattern, has_pattern) = (&new.branches, !new.branches.is_empty());
-    if has_pattern || new.max_branches > 0 {
-        level::require(
-            state,
-            Level::TRANSIENT_STACKS,
-            &format!("stack {name}: --branches"),
-            "deploy the default branch",
-        )?;
-    }
     let old = state.follow(false, name).and_then(|old| old.repository.as_ref());
     let is_moved = old.is_some_and(|old| (&old.url, &old.branches) != (&new.url, pattern));
     let why = if state.transient(name).is_some() {

@@ -1,12 +1,11 @@
 //! Begins, pauses and ends followings in the log entry of the change that causes it, whatever command has made the change.
 
-use model::Level;
 use model::audit::Actor;
 use model::object::{FOLLOW_IMAGE_LABEL, Follow, Key, Object, Service};
 use model::spec::{ImageId, ImageRef, SOPS_MARK, StackOrigin};
 
 use super::{check_interval, pause_notice, put, write};
-use crate::admit::{Admitted, Refusal, level};
+use crate::admit::{Admitted, Refusal};
 use crate::state::{Kind, State, follow_id, stack_of_service};
 use crate::txn::Action;
 
@@ -162,12 +161,6 @@ fn of_service(
     {
         return Ok(());
     }
-    level::require(
-        state,
-        Level::FOLLOW,
-        &format!("service {name}: following its image"),
-        "ignore it",
-    )?;
     let no = |why: &str| Refusal::invalid(format!("service {name} cannot follow its image: {why}"));
     let interval = label
         .and_then(|text| model::units::parse_duration(text).ok())

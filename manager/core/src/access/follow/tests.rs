@@ -489,9 +489,6 @@ fn a_following_needs_a_server_the_role_and_the_right_to_its_secret() {
     ] {
         assert_eq!(orders(&mut sim, grant, order), wanted, "{grant} {order:?}");
     }
-    sim.write_at(Level::ACCESS);
-    let refusal = begin(&sim, "admin", "https://git.test/shop", "").unwrap_err();
-    assert!(refusal.to_string().starts_with("E_LEVEL"));
 }
 
 #[test]

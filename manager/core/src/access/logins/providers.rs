@@ -3,14 +3,14 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use model::AccessId;
 use model::ids::IdSource;
 use model::object::{Access, AccessEntry, Binding, IdProvider, Key, Meta, Object};
-use model::{AccessId, Level};
 
 use super::claims::{EVENT, quoted};
 use super::shared_issuers::identifying_claims;
 use crate::access::tokens::with_endings;
-use crate::admit::{Admitted, Refusal, RefusalKind, level};
+use crate::admit::{Admitted, Refusal, RefusalKind};
 use crate::state::{Scratch, State, provider_id};
 
 /// Maximum number of providers. The leader keeps the keys of each, and the login page lists them.
@@ -117,7 +117,6 @@ pub fn check_provider(provider: &IdProvider) -> Result<(), Refusal> {
 pub fn put_provider(state: &State, provider: &IdProvider, may_replace: bool) -> Result<Admitted, Refusal> {
     check_provider(provider)?;
     let (name, url) = (&provider.name, &provider.url);
-    level::require(state, Level::ACCESS, &format!("issuer {name}"), "not read it")?;
     let is_alike =
         |other: &IdProvider| other.url == *url && other.client_id.is_empty() == provider.client_id.is_empty();
     let taken = |message: String| Err(Refusal::new(RefusalKind::AlreadyExists, message));

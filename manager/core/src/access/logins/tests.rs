@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use model::object::{AccessEntry, Binding, Confidential, IdProvider, Token, TokenKind};
-use model::{AccessId, Level, Timestamp};
+use model::{AccessId, Timestamp};
 
 use super::providers::{BINDINGS_MAX, PROVIDERS_MAX, record};
 use super::verdict::{MARKS_MAX, PIPELINE_LIFETIME};
@@ -161,12 +161,6 @@ fn new_settings_of_a_provider_cannot_give_its_bindings_to_others() {
         change(&mut corp);
         expect(put_provider(&sim.state, &corp, true), refusal, refusal);
     }
-    sim.write_at(Level::new(4));
-    expect(
-        put_provider(&sim.state, &provider("corp", CORP, "new"), true),
-        "E_LEVEL",
-        "level",
-    );
 }
 
 #[test]

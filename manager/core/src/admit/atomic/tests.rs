@@ -82,20 +82,19 @@ fn files(step: &str) -> StackSpec {
 impl Sim {
     /// Makes a deploy atomic, with a timeout of one minute.
     pub(crate) fn armed(&self, deploy: Result<Admitted, Refusal>) -> Result<Admitted, Refusal> {
-        arm(
+        Ok(arm(
             &self.state,
             deploy?,
             &Actor::default(),
             Some(Duration::from_secs(60)),
             self.now,
-        )
+        ))
     }
 }
 
 /// Each step is a deploy, a scaling `SERVICE=3`, or the target of a rollback. The step after a `brief` one comes before its end.
 fn after(script: &str) -> Sim {
     let mut sim = Sim::new(1);
-    sim.write_at(Level::OURS);
     for step in script.split(' ') {
         let mut decision = match step.parse() {
             Ok(to) => admit::rollback_stack(
@@ -341,7 +340,6 @@ fn a_crashing_migration_and_its_dependency_can_be_corrected_at_any_moment() {
             admit::deploy_stack(&sim.state, stack, true, sim.now, &mut sim.ids).unwrap()
         };
         let mut sim = Sim::new(1);
-        sim.write_at(Level::OURS);
         let first = deploy(&mut sim, "a,a,job,runs:brief");
         sim.commit(first.txn);
         sim.run(30);
@@ -362,7 +360,6 @@ fn a_crashing_migration_and_its_dependency_can_be_corrected_at_any_moment() {
 #[test]
 fn a_retry_that_outlasts_the_failures_is_guarded_until_a_user_stops_it() {
     let (mut sim, mut first) = (Sim::new(1), project("a,a,job,runs:brief"));
-    sim.write_at(Level::OURS);
     first.services[0].task.restart.condition = RestartCondition::OnFailure;
     let made = admit::deploy_stack(&sim.state, first, true, sim.now, &mut sim.ids);
     sim.commit(made.unwrap().txn);
@@ -398,7 +395,6 @@ fn a_stack_file_of_swarm_replaces_neither_a_running_migration_nor_its_dependency
         admit::deploy_stack(&sim.state, stack, true, sim.now, &mut sim.ids).unwrap()
     };
     let mut sim = Sim::new(1);
-    sim.write_at(Level::OURS);
     let first = deploy(&mut sim, "a,a,job,runs:a");
     sim.commit(first.txn);
     sim.run(30);
@@ -424,7 +420,6 @@ fn a_deploy_of_a_project_replaces_no_running_migration() {
         ("a,a,job", "a,b,job", false),
     ] {
         let mut sim = Sim::new(1);
-        sim.write_at(Level::OURS);
         let made = admit::deploy_stack(&sim.state, project(first), true, sim.now, &mut sim.ids);
         sim.commit(made.unwrap().txn);
         sim.run(30);
@@ -489,7 +484,7 @@ fn a_service_without_replicas_does_not_keep_a_late_deploy_from_healing() {
         Some(Duration::from_secs(1)),
         sim.now,
     );
-    sim.commit(armed.unwrap().txn);
+    sim.commit(armed.txn);
     sim.run(2);
     sim.commit(give_up(&sim.state, ("shop", 2), None, sim.now).txn);
     let result = |sim: &Sim| sim.state.stack("shop").unwrap().result(2).unwrap().result;

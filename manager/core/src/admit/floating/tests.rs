@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use model::NodeId;
 use model::object::{Availability, Cluster, Node, NodeState, Object};
-use model::{Level, NodeId};
 
 use crate::admit::{self, Admitted, ClusterChanges, Refusal};
 use crate::network::floating::{CANDIDATES_MAX, advice, assignment, obstacle, removal_warning};
@@ -69,8 +69,6 @@ fn only_a_free_address_of_a_host_is_admitted() {
             "{address}: {said}"
         );
     }
-    edit_cluster(&mut sim, |cluster| cluster.level = Level::new(5));
-    assert!(set(&sim, "192.0.2.10", "").is_err_and(|refusal| refusal.to_string().contains("E_LEVEL")));
 }
 
 #[test]

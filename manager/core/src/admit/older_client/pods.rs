@@ -1,7 +1,6 @@
 //! Keeps companions and the other settings that a client below [`Level::COMPANIONS`] does not know.
 
 use model::Level;
-use model::level_needs::setting_of_pods;
 use model::object::Key;
 use model::spec::{ContainerSpec, Healthcheck, MountKind, NetProbe, ServiceSpec, TaskSpec, TmpfsMount};
 
@@ -79,4 +78,48 @@ fn check(new: &mut Healthcheck, old: &Healthcheck) {
         headers.clone_from(had);
         *https = *was_https;
     }
+}
+
+/// The first setting of a task that needs [`Level::COMPANIONS`].
+fn setting_of_pods(task: &TaskSpec) -> Option<&'static str> {
+    let c = &task.container;
+    let checks = || c.healthcheck.iter().chain(&c.readiness);
+    let is_newer = |net: &NetProbe| match net {
+        NetProbe::Http { headers, https, .. } => *https || !headers.is_empty(),
+        NetProbe::Tcp { .. } => false,
+        NetProbe::Grpc { .. } => true,
+    };
+    let settings = [
+        (!task.companions.is_empty(), "companions"),
+        (!task.container_name.is_empty(), "main_container"),
+        (task.share_processes, "share_processes"),
+        (
+            c.mounts
+                .iter()
+                .any(|m| matches!(m.kind, MountKind::Scratch { .. })),
+            "a scratch folder",
+        ),
+        (
+            c.secrets.iter().any(|s| !s.variable.is_empty()),
+            "a secret as a variable",
+        ),
+        (c.options.expand_variables, "expand_variables"),
+        (c.options.fs_group.is_some(), "fs_group"),
+        (c.options.non_root, "non_root"),
+        (c.options.create_subpaths, "create_subpaths"),
+        (c.options.open_new_volumes, "open_new_volumes"),
+        (c.options.primary_group.is_some(), "primary_group"),
+        (c.startup.is_some(), "a startup check"),
+        (
+            checks().any(|h| !h.delay.is_zero() || h.assume_healthy || h.successes > 0),
+            "delay, assume_healthy or successes of a check",
+        ),
+        (
+            checks().filter_map(|h| h.net.as_ref()).any(is_newer),
+            "a probe with headers, https or grpc",
+        ),
+    ];
+    settings
+        .into_iter()
+        .find_map(|(is_used, setting)| is_used.then_some(setting))
 }

@@ -16,9 +16,6 @@ pub(super) fn complete(state: &State, client: Option<Level>, stack: &mut StackSp
     let stored = |name: &str| stored_task(state, &namespace, name);
     let mut warnings = Vec::new();
     if client >= Some(Level::UNWRITTEN_RESTART) {
-        if state.level() < Level::UNWRITTEN_RESTART {
-            warnings.extend(stack.keep_restarts(stored).map(str::to_owned));
-        }
         return warnings;
     }
     stack.has_default_restarts = true;

@@ -2,14 +2,14 @@
 
 use model::Level;
 use model::object::Key;
-use model::spec::{Route, ServiceSpec, StackSpec};
+use model::spec::{Route, RouteAuth, RouteProtocol, RouteRules, RouteTls, ServiceSpec, StackSpec};
 
 use super::{pods, refusal, replace, service_keys};
 use crate::admit::{Refusal, owner};
 use crate::state::{Kind, State};
 
 fn has_newer_keys(spec: &ServiceSpec) -> bool {
-    spec.routes.iter().any(|route| route.newer_key().is_some())
+    spec.routes.iter().any(|route| newer_key(route).is_some())
 }
 
 /// The spec of a client with the routes of the `stored` service, if these have keys that the client does not know.
@@ -40,7 +40,7 @@ pub(super) fn keep(
     let Some(whole) = whole.filter(|whole| whole.routes != spec.routes) else {
         return Ok(None);
     };
-    if Vec::from_iter(whole.routes.iter().map(Route::without_newer_keys)) != spec.routes {
+    if Vec::from_iter(whole.routes.iter().map(without_newer_keys)) != spec.routes {
         return Err(refusal(spec, &whole));
     }
     Ok(Some(replace(spec, whole)))
@@ -58,4 +58,31 @@ pub(super) fn check_deploy(state: &State, client: Option<Level>, stack: &StackSp
         }
     }
     Ok(())
+}
+
+/// The first key of the route that a build below [`Level::ROUTE_KEYS`] drops.
+pub(super) fn newer_key(route: &Route) -> Option<&'static str> {
+    let keys = [
+        (route.exact, "exact"),
+        (route.tls == RouteTls::Passthrough, "tls passthrough"),
+        (route.protocol == RouteProtocol::Tcp, "protocol tcp"),
+        (route.task_tls.is_some(), "task_tls"),
+        (matches!(route.auth, Some(RouteAuth::Named { .. })), "auth.use"),
+    ];
+    let own = keys.into_iter().find_map(|(is_set, key)| is_set.then_some(key));
+    own.or_else(|| route.rules.keys().next())
+}
+
+/// The route as such a build reads it.
+pub(super) fn without_newer_keys(route: &Route) -> Route {
+    let mut route = route.clone();
+    (route.exact, route.task_tls, route.rules) = (false, None, RouteRules::default());
+    route.auth = route.auth.filter(|auth| auth.name().is_none());
+    if route.protocol == RouteProtocol::Tcp {
+        route.protocol = RouteProtocol::Http1;
+    }
+    if route.tls == RouteTls::Passthrough {
+        route.tls = RouteTls::Auto;
+    }
+    route
 }

@@ -94,7 +94,7 @@ fn a_client_of_level_5_drops_no_key_of_a_route() {
         let mut sent = stored.clone();
         sent.routes[0] = Route {
             sticky,
-            ..stored.routes[0].without_newer_keys()
+            ..super::route_keys::without_newer_keys(&stored.routes[0])
         };
         let mut stack = StackSpec {
             namespace: "shop".into(),

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 
-use model::Level;
 use model::object::{Object, SourceRole};
 use model::spec::{ProjectFacts, Reading, ServiceSpec, StackSource, StackSpec};
 
@@ -104,10 +103,7 @@ impl<'a> ProjectCase<'a> {
             let is_inside = |path: &String| is_here && Path::new(path).starts_with(&here.folder);
             old.task.host_paths().iter().map(is_inside).max()
         });
-        // At a lower level no project can get a source, so each `down -v` would be refused.
-        let reading = self.state.stack(self.request.name).map(|stack| stack.reading());
-        let is_trusted = self.state.level() < Level::SOURCES && reading == Some(Reading::Compose);
-        !mounts_here.max().unwrap_or(is_trusted)
+        !mounts_here.max().unwrap_or(false)
     }
 
     /// The source of the command, if the last deploy came from the same place.

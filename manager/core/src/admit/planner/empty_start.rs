@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use model::Level;
 use model::object::WorkKind;
 use model::spec::{ImageRef, Reading, ServiceSpec};
 
@@ -77,9 +76,6 @@ pub(super) fn check(case: &ProjectCase<'_>) -> Vec<String> {
 pub(super) fn declined_after(case: &ProjectCase<'_>) -> BTreeMap<String, String> {
     /// The user is asked again about further volumes.
     const DECLINED_MAX: usize = 200;
-    if case.state.level() < Level::DECLINED_DATA {
-        return BTreeMap::new();
-    }
     let starts_empty = case.request.deploy.is_some_and(|stack| stack.starts_empty);
     let new = case
         .request

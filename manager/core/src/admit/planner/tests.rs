@@ -480,7 +480,6 @@ fn a_deployed_copy_may_drop_the_mounts_that_it_has_had() {
         ("partial", 1, "/data", true),
     ] {
         let (first, mut sim) = (with_backup(1), Sim::new(2));
-        sim.write_at(model::Level::DECLINED_DATA);
         let request = |world: &ProjectWorld, text: &str, lowest_role: usize| {
             let mut stack = world.request(&first, |service| service.role >= lowest_role);
             for service in &mut stack.services {
@@ -509,7 +508,6 @@ fn a_deployed_copy_may_drop_the_mounts_that_it_has_had() {
 #[test]
 fn only_start_empty_declines_data_in_docker_and_later_deploys_keep_that() {
     let (world, mut sim) = (with_backup(1), Sim::new(2));
-    sim.write_at(model::Level::DECLINED_DATA);
     for (volume, starts_empty, wanted) in [("h/a", false, ""), ("h/b", true, "h/b"), ("h/c", false, "h/b")] {
         let mut stack = world.request(&world, |_| true);
         stack.starts_empty = starts_empty;
@@ -523,7 +521,6 @@ fn only_start_empty_declines_data_in_docker_and_later_deploys_keep_that() {
 #[test]
 fn the_newest_answer_stays_in_a_full_list_of_declined_data() {
     let (world, mut sim) = (with_backup(1), Sim::new(2));
-    sim.write_at(model::Level::DECLINED_DATA);
     for numbers in [100..300, 900..901] {
         let mut stack = world.request(&world, |_| true);
         stack.starts_empty = true;

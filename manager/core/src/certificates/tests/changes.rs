@@ -71,9 +71,8 @@ impl World {
         self.planner.read_secrets(&self.sim.state, |_, _| None);
     }
 
-    fn with_wildcard(level: Level) -> Self {
+    fn with_wildcard() -> Self {
         let mut world = Self::new(&[WILDCARD, SHOP]);
-        world.sim.write_at(level);
         world.use_dns_job("exit");
         world.use_directory(DIRECTORY);
         world.finish_jobs();
@@ -83,19 +82,16 @@ impl World {
 
 #[test]
 fn a_trial_of_staging_costs_no_certificate_and_no_account() {
-    for (level, issues) in [(Level::OURS, 2), (Level::ROUTES, 1)] {
-        let mut world = World::with_acme(&[SHOP]);
-        world.sim.write_at(level);
-        world.now();
-        let (good, account) = (world.served(SHOP), world.account());
-        for directory in [STAGING, DIRECTORY, "", STAGING, DIRECTORY] {
-            world.move_to(directory);
-            assert_eq!(world.served(SHOP), good);
-            assert_eq!(world.status(SHOP).note.is_empty(), directory == DIRECTORY);
-        }
-        assert_eq!(world.issues(SHOP), issues);
-        assert_eq!(world.account() == account, level == Level::OURS);
+    let mut world = World::with_acme(&[SHOP]);
+    world.now();
+    let (good, account) = (world.served(SHOP), world.account());
+    for directory in [STAGING, DIRECTORY, "", STAGING, DIRECTORY] {
+        world.move_to(directory);
+        assert_eq!(world.served(SHOP), good);
+        assert_eq!(world.status(SHOP).note.is_empty(), directory == DIRECTORY);
     }
+    assert_eq!(world.issues(SHOP), 2);
+    assert_eq!(world.account(), account);
 }
 
 #[test]
@@ -148,24 +144,21 @@ fn each_external_account_has_its_account() {
         (DIRECTORY, Some("old"), 1),
         (DIRECTORY, Some(""), 1),
     ];
-    for (level, rows) in [(Level::OURS, &rows[..]), (Level::ROUTES, &rows[..3])] {
-        let (mut world, mut accounts) = (World::new(&[]), Vec::new());
-        world.sim.write_at(level);
-        for &(directory, kid, first) in rows {
-            world.set(&AcmeChanges {
-                directory: Some(directory.into()),
-                eab_kid: kid.map(String::from),
-                eab_key: kid.map(|kid| Confidential(kid.into())),
-                ..AcmeChanges::default()
-            });
-            world.now();
-            accounts.push(world.account());
-            assert_eq!(
-                accounts.iter().position(|url| *url == world.account()),
-                Some(first),
-                "{accounts:?}"
-            );
-        }
+    let (mut world, mut accounts) = (World::new(&[]), Vec::new());
+    for (directory, kid, first) in rows {
+        world.set(&AcmeChanges {
+            directory: Some(directory.into()),
+            eab_kid: kid.map(String::from),
+            eab_key: kid.map(|kid| Confidential(kid.into())),
+            ..AcmeChanges::default()
+        });
+        world.now();
+        accounts.push(world.account());
+        assert_eq!(
+            accounts.iter().position(|url| *url == world.account()),
+            Some(first),
+            "{accounts:?}"
+        );
     }
 }
 
@@ -186,31 +179,29 @@ fn a_late_registration_does_not_replace_the_account() {
 
 #[test]
 fn a_wildcard_serves_the_names_below_it_also_after_its_route_is_gone() {
-    for level in [Level::OURS, Level::ROUTES] {
-        let (mut world, review) = (World::with_wildcard(level), "pr-7.example.com");
-        world.route(&[WILDCARD, SHOP, review]);
-        world.step();
-        assert_eq!(
-            world.served(review),
-            world.served(WILDCARD),
-            "no stand-in comes first"
-        );
-        world.route(&[WILDCARD, SHOP]);
-        world.after(60 * DAY);
-        world.finish_jobs();
-        assert!(world.sim.state.certificate(review).is_none());
-        assert_eq!((world.orders.len(), world.issues(WILDCARD)), (2, 2));
-        let renewed = world.served(WILDCARD);
-        world.route(&[SHOP]);
-        world.now();
-        assert_eq!(world.served(SHOP), renewed);
-        assert_eq!(world.after(60 * DAY), ISSUE);
-    }
+    let (mut world, review) = (World::with_wildcard(), "pr-7.example.com");
+    world.route(&[WILDCARD, SHOP, review]);
+    world.step();
+    assert_eq!(
+        world.served(review),
+        world.served(WILDCARD),
+        "no stand-in comes first"
+    );
+    world.route(&[WILDCARD, SHOP]);
+    world.after(60 * DAY);
+    world.finish_jobs();
+    assert!(world.sim.state.certificate(review).is_none());
+    assert_eq!((world.orders.len(), world.issues(WILDCARD)), (2, 2));
+    let renewed = world.served(WILDCARD);
+    world.route(&[SHOP]);
+    world.now();
+    assert_eq!(world.served(SHOP), renewed);
+    assert_eq!(world.after(60 * DAY), ISSUE);
 }
 
 #[test]
 fn a_name_orders_its_own_certificate_before_that_of_a_failing_wildcard_ends() {
-    let mut world = World::with_wildcard(Level::OURS);
+    let mut world = World::with_wildcard();
     world.failing = Some(("Order { methods: [Dns]", FailureCause::Refused));
     for (days, issues) in [(60_u32, 0), (1, 0), (1, 0), (12, 0), (1, 1)] {
         world.after(DAY * days);
@@ -221,7 +212,7 @@ fn a_name_orders_its_own_certificate_before_that_of_a_failing_wildcard_ends() {
 
 #[test]
 fn the_port_for_users_never_gets_the_key_of_a_wildcard() {
-    let mut world = World::with_wildcard(Level::OURS);
+    let mut world = World::with_wildcard();
     world.route(&[]);
     world
         .sim

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use model::Level;
 use model::object::{EarlierAuthority, Secret, Service};
 use model::spec::{ServiceSpec, TaskTls};
 
@@ -23,11 +22,8 @@ pub(crate) fn trusted<'a>(state: &'a State, tls: &TaskTls) -> Option<&'a Arc<Sec
 
 /// Writes the [`trusted`] versions into the routes of a spec.
 pub(crate) fn record_versions(state: &State, spec: &mut ServiceSpec) {
-    let has_versions = state.level() >= Level::AUTHORITY_VERSIONS;
     for tls in spec.authorities_mut() {
-        tls.ca_version = trusted(state, tls)
-            .filter(|_| has_versions)
-            .map(|secret| secret.id);
+        tls.ca_version = trusted(state, tls).map(|secret| secret.id);
     }
 }
 

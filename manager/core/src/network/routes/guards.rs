@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use model::Level;
 use model::object::{ManualGuard, Service, Stack};
 use model::spec::{Route, RouteAuth, RouteProtocol, ServiceSpec};
 
@@ -103,8 +102,7 @@ pub(crate) fn of_stack(state: &State, name: &str) -> Guards {
 pub(crate) fn recorded(state: &State, service: &Service) -> Guards {
     let mut all = match stack_of_service(service) {
         Some(stack) => of_stack(state, stack),
-        None if state.level() >= Level::MANUAL_GUARDS => of_spec(&service.spec),
-        None => Guards::new(),
+        None => of_spec(&service.spec),
     };
     for guard in all.values_mut() {
         guard.is_written = false;

@@ -5,9 +5,9 @@
 
 use std::time::Duration;
 
+use model::Timestamp;
 use model::object::{Availability, LAST_ROUND_LIMIT, Node, NodeRole, NodeState, NodeStatus};
 use model::spec::OnDisconnect;
-use model::{Level, Timestamp};
 
 use crate::state::State;
 
@@ -119,9 +119,9 @@ pub fn after_farewell(state: &State, node: &Node, host_shuts_down: bool) -> Node
 
 /// The status of a node that has ended all containers in a shutdown; see [`NodeStatus::shut_down_at`] for `at`. `None` if the
 /// report is late or early: the node has a session, or its host answers.
-pub fn after_shutdown(state: &State, node: &Node, at: Timestamp) -> Option<NodeStatus> {
+pub fn after_shutdown(node: &Node, at: Timestamp) -> Option<NodeStatus> {
     let has_said_farewell = node.status.is_silent() && !node.status.host_answers;
-    (has_said_farewell && state.level() >= Level::ORDERLY_SHUTDOWNS).then(|| NodeStatus {
+    has_said_farewell.then(|| NodeStatus {
         state: NodeState::Down,
         message: "the host has shut down".into(),
         shut_down_at: Some(at),

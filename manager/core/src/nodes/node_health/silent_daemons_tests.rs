@@ -15,8 +15,7 @@ const NODE: NodeId = NodeId(1);
 type Written = (NodeState, bool, u64);
 
 fn cluster() -> (Sim, HeartbeatMonitor) {
-    let mut sim = Sim::new(1);
-    sim.write_at(Level::OURS);
+    let sim = Sim::new(1);
     let mut monitor = HeartbeatMonitor::new(Timestamp(0));
     monitor.register(NODE, "a".into(), PERIOD, Timestamp(0));
     (sim, monitor)
@@ -181,16 +180,6 @@ fn a_host_that_has_joined_again_does_not_answer_for_its_former_node() {
         commit(&mut sim, Action::Put(Object::Node(Arc::new(node))));
     }
     monitor.register(NodeId(99), "b".into(), Duration::from_secs(60), Timestamp(0));
-    assert_eq!(
-        watch(&mut sim, &mut monitor, (0, 10), |_| true),
-        [(NodeState::Down, false, 5)]
-    );
-}
-
-#[test]
-fn below_the_level_no_node_is_disconnected() {
-    let (mut sim, mut monitor) = cluster();
-    sim.write_at(Level::COPIES);
     assert_eq!(
         watch(&mut sim, &mut monitor, (0, 10), |_| true),
         [(NodeState::Down, false, 5)]

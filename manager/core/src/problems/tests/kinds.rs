@@ -19,7 +19,7 @@ use model::spec::{
 };
 use model::task_state::TaskState::{Complete, Failed, Pending, Preparing, Rejected, Running, Shutdown};
 use model::volume_duty::VolumeReport;
-use model::{AccessId, Bytes, Level, NodeId, ServiceId, Timestamp};
+use model::{AccessId, Bytes, NodeId, ServiceId, Timestamp};
 
 use super::{Watch, crashed, unplaced};
 use crate::problems::GivenCertificate;
@@ -430,7 +430,7 @@ fn a_used_token_is_named_to_its_stacks_around_its_end() {
         (8, 7, true, Some("is valid only until")),
         (1, 3, true, None),
     ] {
-        let (mut watch, now) = (Watch::new(Level::OURS), Timestamp(1_900_000_000_000));
+        let (mut watch, now) = (Watch::new(), Timestamp(1_900_000_000_000));
         watch.observed.wall_clock = now;
         used_token(&mut watch, |t| {
             (t.expires_at, t.last_used_at) = (now + DAY * life, is_used.then_some(now))
@@ -465,7 +465,7 @@ fn a_used_token_is_named_to_its_stacks_around_its_end() {
 #[test]
 fn a_person_is_absent_a_month_after_the_last_login_and_a_pipeline_never() {
     for (kind, listed) in [(TokenKind::Session, 1), (TokenKind::Pipeline, 0)] {
-        let mut watch = Watch::new(Level::OURS);
+        let mut watch = Watch::new();
         author(&mut watch, kind);
         days_pass(&mut watch, 20);
         let later = login(&mut watch, kind);
@@ -488,7 +488,7 @@ fn failed_renewal(watch: &mut Watch, failures: u32) {
 
 #[test]
 fn a_credential_helper_is_named_to_its_stacks_from_its_second_failure_until_it_works() {
-    let mut watch = Watch::new(Level::OURS);
+    let mut watch = Watch::new();
     // A new leader counts from zero.
     for (failures, listed) in [(1, 0), (2, 1), (0, 1)] {
         failed_renewal(&mut watch, failures);
@@ -504,7 +504,7 @@ fn a_credential_helper_is_named_to_its_stacks_from_its_second_failure_until_it_w
 #[test]
 fn a_host_port_is_taken_only_on_the_node_of_its_task() {
     for (node, wanted) in [(2, true), (1, false)] {
-        let mut watch = Watch::new(Level::OURS);
+        let mut watch = Watch::new();
         taken_port(&mut watch);
         let mut service = (**watch.state.services().next().unwrap()).clone();
         service.endpoint.ports[0].mode = model::spec::PublishMode::Host;
@@ -521,7 +521,7 @@ fn a_host_port_is_taken_only_on_the_node_of_its_task() {
 fn each_kind_is_found_with_the_severity_and_the_command_of_the_manual() {
     let manual = include_str!("../../../../../docs/reference/problems.md");
     for &kind in K::ALL.iter().filter(|kind| **kind != K::NoLeader) {
-        let mut watch = Watch::new(Level::OURS);
+        let mut watch = Watch::new();
         provoke(&mut watch, kind);
         let mut found = watch.after(130);
         // The backups of all rows lack their secret.
@@ -543,7 +543,7 @@ fn each_kind_is_found_with_the_severity_and_the_command_of_the_manual() {
 
 #[test]
 fn an_overlap_names_the_network_and_its_subnet_only_to_their_stack() {
-    let mut watch = Watch::new(Level::OURS);
+    let mut watch = Watch::new();
     provoke(&mut watch, K::SubnetOverlaps);
     let mut network = (**watch.state.network(model::NetworkId(1)).unwrap()).clone();
     (network.owner, network.spec.name) = (Some("blog".into()), "blog_back".into());
@@ -559,7 +559,7 @@ fn an_overlap_names_the_network_and_its_subnet_only_to_their_stack() {
 
 #[test]
 fn a_route_to_the_whole_pool_is_no_problem() {
-    let mut watch = Watch::new(Level::OURS);
+    let mut watch = Watch::new();
     routed_network(&mut watch, |n| {
         n.description.routes = ["10.0.0.0/8".parse().unwrap()].into();
     });
@@ -586,7 +586,7 @@ fn the_problem_of_a_volume_names_its_true_cause() {
         (K::StandbyLate, "drained", |w| { provoke(w, K::StandbyLate); node(w, |n| n.spec.availability = Availability::Drain); }),
     ];
     for (kind, words, cause) in rows {
-        let mut watch = Watch::new(Level::OURS);
+        let mut watch = Watch::new();
         cause(&mut watch);
         assert_eq!(watch.after(5), [kind], "{words}");
         assert!(watch.list[0].cause.contains(words), "{:?}", watch.list);
@@ -595,7 +595,7 @@ fn the_problem_of_a_volume_names_its_true_cause() {
 
 #[test]
 fn a_new_leader_ends_the_problem_of_a_volume_when_its_node_has_reported() {
-    let mut watch = Watch::new(Level::OURS);
+    let mut watch = Watch::new();
     provoke(&mut watch, K::VolumeUnavailable);
     assert_eq!(watch.after(1), [K::VolumeUnavailable]);
     let mut restored = Volume::clone(watch.state.volume("data").unwrap());
@@ -671,7 +671,7 @@ fn a_stack_sees_its_outage_as_one_problem_with_the_cause_and_without_secrets() {
         (K::NodeDown, "shop_web", |w| { running(w, |_| ()); w.node(2, NodeState::Disconnected); }),
     ];
     for (kind, words, cause) in rows {
-        let mut watch = Watch::new(Level::OURS);
+        let mut watch = Watch::new();
         cause(&mut watch);
         assert_eq!(watch.after(31), [kind], "{words}");
         let seen = format!("{:?}", seen_by(&watch, "shop"));
@@ -685,7 +685,7 @@ fn a_stack_sees_its_outage_as_one_problem_with_the_cause_and_without_secrets() {
 
 #[test]
 fn each_of_many_stacks_sees_the_loss_of_its_host() {
-    let mut watch = Watch::new(Level::OURS);
+    let mut watch = Watch::new();
     for id in 1..=250 {
         watch.service(id, &format!("s{id}"), |_| ());
         watch.task(id, Running, |_| ());
@@ -702,7 +702,7 @@ fn a_site_without_a_task_is_down_unless_it_was_scaled_down() {
         (ServiceMode::Replicated { replicas: 1 }, true, true),
         (ServiceMode::Replicated { replicas: 0 }, false, false),
     ] {
-        let mut watch = Watch::new(Level::OURS);
+        let mut watch = Watch::new();
         failing_route(&mut watch);
         let mut service = Service::clone(watch.state.service(ServiceId(1)).unwrap());
         Arc::make_mut(&mut service.spec).mode = mode;
@@ -718,7 +718,7 @@ fn a_site_without_a_task_is_down_unless_it_was_scaled_down() {
 
 #[test]
 fn a_route_that_hangs_fails_until_requests_succeed() {
-    let mut watch = Watch::new(Level::OURS);
+    let mut watch = Watch::new();
     provoke(&mut watch, K::RouteFails);
     for (unanswered, open) in [(Some(3), 0), (Some(10), 1), (None, 1), (Some(0), 0)] {
         let figures = unanswered.map(|unanswered| RouteFigures {
@@ -736,7 +736,7 @@ fn a_route_that_hangs_fails_until_requests_succeed() {
 
 #[test]
 fn the_authority_is_not_blamed_for_a_certificate_from_a_secret() {
-    let mut watch = Watch::new(Level::OURS);
+    let mut watch = Watch::new();
     refused_certificate(&mut watch);
     let host = watch.state.certificates().next().unwrap().name.clone();
     watch.observed.certificates = Some([(host, GivenCertificate::default())].into());
@@ -746,7 +746,7 @@ fn the_authority_is_not_blamed_for_a_certificate_from_a_secret() {
 #[test]
 fn unanswered_requests_are_critical_only_if_none_succeeds() {
     for (unanswered, severity) in [(60, "warning"), (100, "critical")] {
-        let mut watch = Watch::new(Level::OURS);
+        let mut watch = Watch::new();
         provoke(&mut watch, K::RouteFails);
         let figures = watch.observed.routes.as_mut().unwrap().get_mut("a.test").unwrap();
         (figures.errors, figures.unanswered) = (0, unanswered);
@@ -757,7 +757,7 @@ fn unanswered_requests_are_critical_only_if_none_succeeds() {
 
 #[test]
 fn a_new_leader_keeps_an_open_problem_for_a_minute_and_finds_others_of_its_kind() {
-    let mut watch = Watch::new(Level::OURS);
+    let mut watch = Watch::new();
     provoke(&mut watch, K::NodeDuplicate);
     assert_eq!(watch.open_after(1), 1);
     watch.tracker = Default::default();
@@ -773,7 +773,7 @@ fn backups_that_have_never_succeeded_become_critical() {
         (3, None, "critical"),
         (3, Some(Timestamp(0)), "warning"),
     ] {
-        let mut watch = Watch::new(Level::OURS);
+        let mut watch = Watch::new();
         volume(&mut watch, |_, _| ());
         let mut data = Volume::clone(watch.state.volume("data").unwrap());
         (0..failures).for_each(|_| failed_backup(&mut data));
@@ -787,7 +787,7 @@ fn backups_that_have_never_succeeded_become_critical() {
 #[test]
 fn a_daemon_that_restarts_is_no_problem_but_a_silent_one_is() {
     for (silent, seconds, is_problem) in [(0, 2, false), (0, 20, true), (2, 2, true)] {
-        let mut watch = Watch::new(Level::OURS);
+        let mut watch = Watch::new();
         let mut away = Node::clone(watch.state.node(H2).unwrap());
         (away.status.state, away.status.host_answers) = (NodeState::Disconnected, true);
         away.status.silent = Duration::from_secs(silent);
@@ -805,7 +805,7 @@ fn a_drained_node_may_be_off_unless_a_service_needs_it() {
         (NodeRole::Manager, false, 60, false),
         (NodeRole::Manager, false, 1000, true),
     ] {
-        let mut watch = Watch::new(Level::OURS);
+        let mut watch = Watch::new();
         if has_task {
             watch.service(1, "shop", |_| ());
             watch.task(1, Preparing, |_| ());
@@ -824,7 +824,7 @@ fn a_drained_node_may_be_off_unless_a_service_needs_it() {
 
 #[test]
 fn a_lost_node_is_told_by_the_services_that_the_user_may_see() {
-    let mut watch = Watch::new(Level::OURS);
+    let mut watch = Watch::new();
     for (id, stack) in [(1, "shop"), (2, "blog")] {
         watch.service(id, stack, |_| ());
         watch.task(id, model::task_state::TaskState::Orphaned, |t| {
@@ -843,18 +843,18 @@ fn a_lost_node_is_told_by_the_services_that_the_user_may_see() {
 }
 
 #[test]
-fn the_disk_of_a_node_with_an_earlier_release_becomes_well_again() {
-    let mut watch = Watch::new(Level::OURS);
+fn the_description_tells_of_a_short_disk_until_the_node_reports_its_facts() {
+    let mut watch = Watch::new();
     node(&mut watch, |n| n.description.disk_is_short = true);
     assert_eq!(watch.after(1), [K::DiskShort]);
     assert_eq!(watch.open_after(400), 1);
-    node(&mut watch, |n| n.description.disk_is_short = false);
+    facts(&mut watch, |_| ());
     assert_eq!(watch.after(1), []);
 }
 
 #[test]
 fn a_failover_is_listed_for_a_quarter_of_an_hour() {
-    let mut watch = Watch::new(Level::OURS);
+    let mut watch = Watch::new();
     provoke(&mut watch, K::WritesLost);
     assert_eq!(watch.open_after(1), 1);
     assert!(
@@ -892,7 +892,7 @@ fn ordinary_work_is_no_problem() {
         }),
     ];
     for (name, seconds, work) in rows {
-        let mut watch = Watch::new(Level::OURS);
+        let mut watch = Watch::new();
         watch.service(1, "shop", |_| ());
         work(&mut watch);
         assert_eq!(watch.after(seconds), [], "{name}");
@@ -913,7 +913,7 @@ fn a_service_works_while_other_members_serve_and_gets_no_advice_to_use_old_data(
             "rswarm volume restore --lost",
         ),
     ] {
-        let mut watch = Watch::new(Level::OURS);
+        let mut watch = Watch::new();
         members(&mut watch, nodes);
         watch.node(2, NodeState::Down);
         assert_eq!(watch.after(5), [K::NodeDown]);
@@ -927,7 +927,7 @@ fn a_service_works_while_other_members_serve_and_gets_no_advice_to_use_old_data(
 
 #[test]
 fn members_may_share_a_node_while_too_few_nodes_fit() {
-    let mut watch = Watch::new(Level::OURS);
+    let mut watch = Watch::new();
     members(&mut watch, [1, 1, 3]);
     assert_eq!(watch.after(5), [K::MembersShareNode]);
     node(&mut watch, |n| n.spec.availability = Availability::Drain);
@@ -937,7 +937,7 @@ fn members_may_share_a_node_while_too_few_nodes_fit() {
 #[test]
 fn two_crashes_are_a_loop_only_soon_after_a_rollout() {
     for (age, is_loop) in [(0, true), (1000, false)] {
-        let mut watch = Watch::new(Level::OURS);
+        let mut watch = Watch::new();
         watch.service(1, "shop", |service| {
             paused(service);
             let update = service.update.as_mut().unwrap();

@@ -212,7 +212,6 @@ fn a_completed_job_expires_by_the_time_of_the_log() {
 #[test]
 fn a_wish_for_renewed_images_leaves_a_completed_job_as_it_is() {
     let mut sim = Sim::new(2);
-    sim.write_at(model::Level::OURS);
     let mut stack = with_job(RUNS_ON_CHANGE, "one");
     sim.deploys(stack.clone(), false);
     stack.services[2] = sim.spec_of("shop_seed");

@@ -234,6 +234,12 @@ fn a_hook_that_failed_at_level_7_holds_no_old_workload_after_the_raise() {
     let mut hooks = chart(2, "broken");
     hooks.phase = model::spec::DeployPhase::Hooks;
     sim.deploys(hooks, false);
+    sim.reopen(|mut object| {
+        if let Object::Stack(stack) = &mut object {
+            std::sync::Arc::make_mut(stack).passed_hooks.clear();
+        }
+        Some(object)
+    });
     assert!(!holds(&sim.state, &on("shop_first")));
     let mut scratch = crate::state::Scratch::new(&sim.state);
     for node in sim.state.nodes() {

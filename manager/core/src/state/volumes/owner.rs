@@ -4,10 +4,10 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use model::NodeId;
 use model::object::{Key, Object, Service, Task, Volume, VolumeOwner};
 use model::policy::VOLUME_OWNER_LABEL;
 use model::spec::{DiskVolume, Labels, Mount, MountKind, TaskSpec, template_prefix};
-use model::{Level, NodeId};
 
 use super::{of_task, on_disk, with_service_name};
 use crate::state::{Scratch, State, stack_by_name, stack_of_service};
@@ -59,13 +59,12 @@ fn by_name<'a>(state: &State, name: &'a str) -> VolumeOwner<&'a str> {
     stack_by_name(state, name).map_or(VolumeOwner::Nobody, VolumeOwner::Stack)
 }
 
-/// The owner of a volume; `None` if its name is free. Nobody owns existing data without evidence. An older level stores no evidence.
+/// The owner of a volume; `None` if its name is free. Nobody owns existing data without evidence.
 pub(crate) fn find<'a>(state: &'a State, name: &str, task: Option<&'a Task>) -> Option<VolumeOwner<&'a str>> {
     by_evidence(state, name, task).or_else(|| {
         let mut folders = state.nodes_with_files(name).chain(state.nodes_that_mount(name));
         let exists = state.volume(name).is_some() || folders.next().is_some();
-        (exists && state.level() >= Level::VOLUME_OWNERS)
-            .then(|| by_revisions(state, name).unwrap_or(VolumeOwner::Nobody))
+        exists.then(|| by_revisions(state, name).unwrap_or(VolumeOwner::Nobody))
     })
 }
 
@@ -136,27 +135,23 @@ pub(crate) fn needs_adoption(state: &State, task: &Task, name: &str, volume: Dis
         matches!(&mount.kind, MountKind::Volume { labels, .. } if labels.contains_key(VOLUME_OWNER_LABEL))
             && mount.disk_volume() == Some(volume)
     };
-    state.level() >= Level::VOLUME_OWNERS
-        && task.spec.mounts().any(is_confined)
-        && by_folders(state, name).is_none()
+    task.spec.mounts().any(is_confined) && by_folders(state, name).is_none()
 }
 
 /// The owner to store in a record for the volume `name`, which `task` may be about to use.
-pub(crate) fn to_record(state: &State, name: &str, task: Option<&Task>) -> Option<VolumeOwner> {
-    (state.level() >= Level::VOLUME_OWNERS).then(|| {
-        find(state, name, task)
-            .unwrap_or_else(|| by_name(state, name))
-            .owned()
-    })
+pub(crate) fn to_record(state: &State, name: &str, task: Option<&Task>) -> VolumeOwner {
+    find(state, name, task)
+        .unwrap_or_else(|| by_name(state, name))
+        .owned()
 }
 
 /// As [`to_record`], for a volume that a restore fills from the volume `source`. A copy belongs to the owner of the original, unless
 /// its name is in use.
-pub(crate) fn of_copy(state: &State, name: &str, source: &str) -> Option<VolumeOwner> {
+pub(crate) fn of_copy(state: &State, name: &str, source: &str) -> VolumeOwner {
     to_record(state, find(state, name, None).map_or(source, |_| name), None)
 }
 
-/// For a record from an older level whose folder is empty or has no labels: the stack of its name, if a kept revision mounts it.
+/// For a record without an owner whose folder is empty or has no labels: the stack of its name, if a kept revision mounts it.
 fn by_revisions<'a>(state: &'a State, name: &str) -> Option<VolumeOwner<&'a str>> {
     let stack = stack_by_name(state, &state.volume(name)?.name)?;
     let mounts = |service: &Service| {
@@ -169,12 +164,12 @@ fn by_revisions<'a>(state: &'a State, name: &str) -> Option<VolumeOwner<&'a str>
     is_mounted.then_some(VolumeOwner::Stack(stack))
 }
 
-/// Whether a record from an older level still lacks its owner. The description of its home then keeps the labels of the folder.
-pub(crate) fn is_pending(state: &State, volume: &Volume) -> bool {
-    volume.owner.is_none() && state.level() >= Level::VOLUME_OWNERS
+/// Whether a record still lacks its owner. The description of its home then keeps the labels of the folder.
+pub(crate) fn is_pending(volume: &Volume) -> bool {
+    volume.owner.is_none()
 }
 
-/// Records the owners that a home has reported since the level rose.
+/// Records the owners that a home has reported for records without one.
 pub(crate) fn record_pending(scratch: &mut Scratch, home: NodeId) {
     let folders = scratch
         .node(home)
@@ -183,7 +178,7 @@ pub(crate) fn record_pending(scratch: &mut Scratch, home: NodeId) {
     let completed = Vec::from_iter(folders.filter_map(|(name, folder)| {
         let old = scratch
             .volume(name)
-            .filter(|v| v.home == Some(home) && is_pending(scratch, v))?;
+            .filter(|v| v.home == Some(home) && is_pending(v))?;
         Some(Volume {
             owner: Some(folder.owner.clone()?),
             ..(**old).clone()

@@ -8,11 +8,11 @@ use std::sync::Arc;
 pub use model::object::LATEST;
 use model::object::{Key, Secret};
 use model::spec::{BackupSpec, SecretSpec, VolumeScope, check_name};
-use model::{Level, NodeId, Timestamp};
+use model::{NodeId, Timestamp};
 
 use super::home::missing;
 use super::protection;
-use crate::decision::{Refusal, RefusalKind, require_level};
+use crate::decision::{Refusal, RefusalKind};
 use crate::network::routes::secret_named;
 use crate::state::volumes::host_name;
 use crate::state::{Kind, State};
@@ -187,12 +187,6 @@ pub fn history_sources(
     now: Timestamp,
 ) -> Result<HistorySources, Refusal> {
     check_name("volume", name)?;
-    require_level(
-        state,
-        Level::COPIES,
-        &format!("volume {name}: snapshots and backups"),
-        "have none",
-    )?;
     let mut sources = HistorySources {
         backup: backups.of(state, name)?,
         ..HistorySources::default()

@@ -8,9 +8,9 @@ use model::object::{Key, Object, SlotKey, Task, TaskLoss, Upkeep, Volume, Volume
 use model::spec::{Life, NODE_VOLUMES_MAX, UpdateOrder, VolumeScope, check_name};
 use model::task_state::DesiredState;
 use model::volume_duty::FolderState;
-use model::{Bytes, Level, NodeId};
+use model::{Bytes, NodeId};
 
-use crate::decision::{Admitted, Refusal, RefusalKind, require_level};
+use crate::decision::{Admitted, Refusal, RefusalKind};
 use crate::schedule::filter;
 use crate::state::volumes::{self, host_name};
 use crate::state::{Kind, Scratch, State, has_replication, members, volume_id};
@@ -55,7 +55,6 @@ pub(crate) fn drain_warnings(state: &State, node: NodeId, order: UpdateOrder) ->
             );
             let group = Group::of(state, &reports, &name, state.time());
             return Some(match group.and_then(|group| group.choose_node()) {
-                _ if state.level() < Level::COPIES => waits,
                 Err(why) => format!("{waits}, and {why}"),
                 Ok(_) => format!(
                     "volume {name} moves to another node, and service {service} stops {}: `rswarm volume ls --cluster` shows the progress",
@@ -83,13 +82,8 @@ pub(crate) fn drain_warnings(state: &State, node: NodeId, order: UpdateOrder) ->
         let (name, _) = volumes::of_task(task).find(|(name, v)| {
             is_replica && v.scope.is_none() && state.nodes_that_mount(name).next().is_none()
         })?;
-        let advice = if state.level() < Level::HOMES {
-            "after `rswarm swarm update --level newest`, tasks wait for their volumes"
-        } else {
-            "the volume has the scope node; with the scope cluster, tasks wait for it"
-        };
         Some(format!(
-            "service {service} starts on another node without the files of its volume {name}: {advice}"
+            "service {service} starts on another node without the files of its volume {name}: the volume has the scope node; with the scope cluster, tasks wait for it"
         ))
     };
     let crowding = |task: &Arc<Task>| {
@@ -203,12 +197,6 @@ fn check_options_removal(state: &State, node: NodeId) -> Result<(), Refusal> {
 /// [`Refusal`] if the volume or the node is missing, during a move, or while a task that uses the volume may run.
 pub fn rehome_volume(state: &State, name: &str, node: Option<&str>) -> Result<Admitted, Refusal> {
     check_name("volume", name)?;
-    require_level(
-        state,
-        Level::HOMES,
-        &format!("volume {name}: assigning it to a node"),
-        "start its tasks on any node",
-    )?;
     let known = state.volume(name);
     let is_reported = state.nodes_with_files(name).next().is_some();
     if known.is_none() && !is_reported {
@@ -272,7 +260,7 @@ pub fn rehome_volume(state: &State, name: &str, node: Option<&str>) -> Result<Ad
         None => volumes::blank(state, name.to_owned()),
     };
     scratch.put(Object::Volume(Arc::new(Volume {
-        owner: volumes::owner::to_record(state, name, None),
+        owner: Some(volumes::owner::to_record(state, name, None)),
         scope: VolumeScope::Cluster,
         home,
         role: home.map_or(VolumeRole::Reset, |_| VolumeRole::Adopt),
@@ -341,10 +329,7 @@ fn for_other_contents(state: &State, old: &Volume, home: Option<NodeId>) -> Upke
         });
     }
     // After `swarm restore`, the folder may be sealed for a move that the managers do not know.
-    if state.level() >= Level::COPIES
-        && home.is_some()
-        && old.home.is_some_and(|old| state.node(old).is_none())
-    {
+    if home.is_some() && old.home.is_some_and(|old| state.node(old).is_none()) {
         upkeep.last_work = upkeep.next_work(state.time());
     }
     // The former home may have a seal or a mirror, and needs an assignment to turn its folder into a diverged copy.
@@ -382,27 +367,18 @@ pub fn remove_volumes(state: &State, reports: &VolumeReports, names: &[String]) 
             )));
         }
         refuse_during(state, name, volume.upkeep.handover.as_ref()).map_err(Refusal::not_now)?;
-        let hosts = BTreeSet::from_iter(volume.upkeep.other_nodes().map(|node| host_name(state, node)));
-        if state.level() >= Level::REMOVALS {
-            if let Some(record) = record_of_removal(state, reports, volume) {
-                if scratch.removed_volumes().nth(REMOVED_MAX - 1).is_some() {
-                    return Err(Refusal::not_now(format!(
-                        "volume {name} cannot be removed now, because {REMOVED_MAX} removed volumes wait for nodes: start these nodes, or remove them with `rswarm node rm`"
-                    )));
-                }
-                scratch.put(Object::Volume(Arc::new(record)));
+        if let Some(record) = record_of_removal(state, reports, volume) {
+            if scratch.removed_volumes().nth(REMOVED_MAX - 1).is_some() {
+                return Err(Refusal::not_now(format!(
+                    "volume {name} cannot be removed now, because {REMOVED_MAX} removed volumes wait for nodes: start these nodes, or remove them with `rswarm node rm`"
+                )));
             }
-        } else if !hosts.is_empty() {
-            let hosts = Vec::from_iter(hosts).join(", ");
-            warnings.push(format!("the copies of volume {name} stay on {hosts}: `rswarm volume rm {name}` on each of these nodes deletes its copy"));
+            scratch.put(Object::Volume(Arc::new(record)));
         }
         scratch.delete(key);
         keys.push(key);
     }
-    Ok(Admitted {
-        warnings,
-        ..Admitted::new(scratch, keys)
-    })
+    Ok(Admitted::new(scratch, keys))
 }
 
 fn missing_or_removed(state: &State, name: &str) -> Refusal {

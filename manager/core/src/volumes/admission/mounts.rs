@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use model::object::Service;
 use model::spec::{Mount, MountKind, ServiceMode, ServiceSpec, UpdateOrder, VolumeScope};
-use model::{Bytes, Level, ServiceId};
+use model::{Bytes, ServiceId};
 
 use crate::decision::Refusal;
 use crate::schedule::{constraint, survey};
@@ -91,7 +91,7 @@ fn homeless(state: &State, name: &str) -> Option<String> {
     let has_home = state
         .volume(name)
         .map_or_else(can_share, |known| known.scope == VolumeScope::Cluster);
-    if has_home || state.level() < Level::HOMES || state.nodes_that_mount(name).next().is_some() {
+    if has_home || state.nodes_that_mount(name).next().is_some() {
         return None;
     }
     let writes = |s: &Service| {

@@ -2,11 +2,10 @@
 
 use std::sync::Arc;
 
-use model::Level;
 use model::object::{Key, Object, Volume, VolumeOwner};
 use model::spec::check_name;
 
-use crate::decision::{Admitted, Refusal, RefusalKind, require_level};
+use crate::decision::{Admitted, Refusal, RefusalKind};
 use crate::state::volumes;
 use crate::state::{Scratch, State, stack_of_service};
 
@@ -16,12 +15,6 @@ use crate::state::{Scratch, State, stack_of_service};
 /// [`Refusal`] if the text is no owner, or if the managers have no record of the volume.
 pub fn reassign_volume(state: &State, name: &str, owner: &str) -> Result<Admitted, Refusal> {
     check_name("volume", name)?;
-    require_level(
-        state,
-        Level::VOLUME_OWNERS,
-        &format!("volume {name}: an owner"),
-        "lose it",
-    )?;
     let owner =
         (owner.parse::<VolumeOwner>()).map_err(|why| Refusal::invalid(format!("volume {name}: {why}")))?;
     let stack = owner.borrowed().stack();

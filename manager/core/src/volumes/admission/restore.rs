@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 
 use model::object::{RestoreSource, Volume, WorkKind};
 use model::spec::{VolumeScope, check_name};
-use model::{Level, NodeId, Timestamp};
+use model::{NodeId, Timestamp};
 
 use super::history::{BackupChoice, LATEST, SavedVolume, VolumeHistory, named_node};
 use super::protection;
 use super::restore_secrets;
 use super::work::{BegunWork, WorkDecision, begun, group};
-use crate::decision::{Admitted, Refusal, RefusalKind, require_level};
+use crate::decision::{Admitted, Refusal, RefusalKind};
 use crate::state::State;
 use crate::state::volumes::{host_name, owner};
 use crate::volumes::replication::{Group, HomeLoss, VolumeReports};
@@ -343,11 +343,14 @@ impl<'a> ContentsChoice<'a> {
             let Some(own) = self.twin(name, line) else {
                 return Err(self.lacks_twin(name, names, line));
             };
-            let is_listed = backup.is_some() && self.state.level() >= Level::LISTED_RESTORES;
             sources.push(RestoreSource {
                 volume: name.clone(),
                 id: if backup.is_some() { &own.restic_id } else { &own.id }.clone(),
-                listed_id: if is_listed { own.id.clone() } else { String::new() },
+                listed_id: if backup.is_some() {
+                    own.id.clone()
+                } else {
+                    String::new()
+                },
                 backup,
             });
         }
@@ -377,16 +380,10 @@ pub fn restore_volume(
     check_name("volume", target)?;
     let is_new = !to.is_empty() || state.volume(name).is_none() && !request.backups.from.is_empty();
     let mut group = if is_new {
-        require_level(
-            state,
-            Level::COPIES,
-            &format!("volume {name}: a restore"),
-            "not do it",
-        )?;
         Group::of_new(state, reports, target, name, now)
             .map_err(|why| Refusal::new(RefusalKind::AlreadyExists, why))?
     } else {
-        group(state, reports, name, "a restore", now)?
+        group(state, reports, name, now)?
     };
     let names = request.volumes(state, reports, now);
     let named = named_node(state, name, &request.node)?;

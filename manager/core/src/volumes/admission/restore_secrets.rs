@@ -6,11 +6,11 @@ use std::sync::Arc;
 use model::object::{Key, Meta, Object, Secret, Service};
 use model::spec::RestoreStage::{Awaited, Replaced};
 use model::spec::{RestoreMark, STACK_LABEL, SecretSpec};
-use model::{Level, SecretId, Timestamp};
+use model::{SecretId, Timestamp};
 
 use super::history::SavedVolume;
 use super::work::BegunWork;
-use crate::decision::{Refusal, require_level};
+use crate::decision::Refusal;
 use crate::stacks::generated::{self, mark};
 use crate::state::volumes::owner;
 use crate::state::{State, stack_of_service, volume_id};
@@ -80,8 +80,6 @@ pub(super) fn admit(
                 work.volumes.join(" and ")
             ));
         }
-        let what = format!("volume {name}: a restore of generated secrets");
-        require_level(state, Level::COMPANIONS, &what, "replace their values")?;
         told.push(format!("{fact}, and come back with them. Restore each other volume of stack {stack} from the same time, and then deploy the stack"));
     }
     let is = |a: &SecretSpec, b: &Secret| (&a.name, &a.data) == (&b.spec.name, &b.spec.data);

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 
 use model::object::{Key, WorkKind};
 use model::spec::{Protection, check_name};
-use model::{Level, NodeId, Timestamp};
+use model::{NodeId, Timestamp};
 
 use super::history::{LATEST, VolumeHistory, named_node};
 use super::protection;
-use crate::decision::{Admitted, Refusal, RefusalKind, require_level};
+use crate::decision::{Admitted, Refusal, RefusalKind};
 use crate::state::volumes::host_name;
 use crate::state::{State, volume_id};
 use crate::volumes::replication::{Group, VolumeReports, in_seconds};
@@ -72,21 +72,14 @@ impl BegunWork {
     }
 }
 
-/// The group of the volume `name`, for a request that needs the level with copies. `what` names the request.
+/// The group of the volume `name`.
 pub(super) fn group<'a>(
     state: &'a State,
     reports: &'a VolumeReports,
     name: &str,
-    what: &str,
     now: Timestamp,
 ) -> Result<Group<'a>, Refusal> {
     check_name("volume", name)?;
-    require_level(
-        state,
-        Level::COPIES,
-        &format!("volume {name}: {what}"),
-        "not do it",
-    )?;
     let kind = state
         .volume(name)
         .map_or(RefusalKind::NotFound, |_| RefusalKind::Invalid);
@@ -127,7 +120,7 @@ pub fn move_volume(
     node: &str,
     now: Timestamp,
 ) -> WorkDecision {
-    let mut group = group(state, reports, name, "a move", now)?;
+    let mut group = group(state, reports, name, now)?;
     let (number, target) = group
         .begin_move(named_node(state, name, node)?)
         .map_err(Refusal::not_now)?;
@@ -139,7 +132,7 @@ pub fn move_volume(
 /// # Errors
 /// [`Refusal`] if none is in progress.
 pub fn cancel_handover(state: &State, reports: &VolumeReports, name: &str, now: Timestamp) -> WorkDecision {
-    let mut group = group(state, reports, name, "a move", now)?;
+    let mut group = group(state, reports, name, now)?;
     let (number, home) = match group.turn_back() {
         Some((number, old)) => (number, Some(old)),
         None => (group.cancel().map_err(Refusal::not_now)?.number, group.home()),
@@ -176,7 +169,7 @@ pub fn promote_volume(
     risks: PromotionRisks,
     now: Timestamp,
 ) -> WorkDecision {
-    let mut group = group(state, reports, name, "a promotion", now)?;
+    let mut group = group(state, reports, name, now)?;
     let copy = group
         .best_copy(named_node(state, name, node)?)
         .map_err(Refusal::not_now)?;
@@ -194,15 +187,9 @@ pub fn promote_volume(
             newer.map(|offer| format!(". {offer}")).unwrap_or_default()
         )));
     }
-    if risks.no_verify {
-        let what = format!("volume {name}: a promotion with --no-verify");
-        require_level(
-            state,
-            Level::UNVERIFIED_PROMOTIONS,
-            &what,
-            "check the copy all the same",
-        )?;
-    } else if let Err(why) = group.check_proven(&copy) {
+    if !risks.no_verify
+        && let Err(why) = group.check_proven(&copy)
+    {
         return Err(Refusal::not_now(format!(
             "volume {name}: {why}: try again when it has read all of them, or risk unnoticed damage with --no-verify"
         )));
@@ -237,7 +224,7 @@ pub fn snapshot_volume(
     on_home: &VolumeHistory,
     now: Timestamp,
 ) -> WorkDecision {
-    let mut group = group(state, reports, name, "a snapshot", now)?;
+    let mut group = group(state, reports, name, now)?;
     if !id.is_empty() {
         check_name("snapshot", id).map_err(|error| Refusal::invalid(format!("volume {name}: {error}")))?;
     }
@@ -262,7 +249,7 @@ pub fn snapshot_volume(
 /// # Errors
 /// [`Refusal`] if the volume has no backups, if a secret is missing, or if the home cannot take an order.
 pub fn back_up_volume(state: &State, reports: &VolumeReports, name: &str, now: Timestamp) -> WorkDecision {
-    let mut group = group(state, reports, name, "a backup", now)?;
+    let mut group = group(state, reports, name, now)?;
     let (mut volumes, mut warning) = (Vec::new(), None);
     for volume in group.volumes() {
         if let Some(backup) = &volume.upkeep.protection.backup {
@@ -314,7 +301,7 @@ fn password_warning(state: &State, secret: &str) -> Option<String> {
 /// # Errors
 /// [`Refusal`] if there is none.
 pub fn cancel_backups(state: &State, reports: &VolumeReports, name: &str, now: Timestamp) -> WorkDecision {
-    let mut group = group(state, reports, name, "a backup", now)?;
+    let mut group = group(state, reports, name, now)?;
     let (home, order) = (group.home(), group.cancel_backups().map_err(Refusal::not_now)?);
     Ok(begun(group, name, work(order.number, order.id, home)))
 }
@@ -330,9 +317,7 @@ pub fn verify_volume(
     backup: &str,
     now: Timestamp,
 ) -> WorkDecision {
-    let mut group = group(state, reports, name, "a verification", now)?;
-    let what = format!("volume {name}: a verification");
-    require_level(state, Level::VERIFY, &what, "not do it")?;
+    let mut group = group(state, reports, name, now)?;
     if backup.is_empty() {
         let number = group.order_verification(name).map_err(Refusal::not_now)?;
         return Ok(begun(group, name, work(number, String::new(), None)));
@@ -363,7 +348,7 @@ pub fn cancel_verifications(
     name: &str,
     now: Timestamp,
 ) -> WorkDecision {
-    let mut group = group(state, reports, name, "a verification", now)?;
+    let mut group = group(state, reports, name, now)?;
     let kinds = [WorkKind::Verification, WorkKind::ReadBack];
     let order = group.fail_orders(&kinds, "an operator has cancelled it").ok_or_else(|| {
         Refusal::not_now(format!(
@@ -386,7 +371,7 @@ pub fn remove_snapshot(
     history: &VolumeHistory,
     now: Timestamp,
 ) -> WorkDecision {
-    let mut group = group(state, reports, name, "the removal of a snapshot", now)?;
+    let mut group = group(state, reports, name, now)?;
     let node = named_node(state, name, node)?;
     let mut lines = history.find(id);
     lines.retain(|line| line.node.is_some() && node.is_none_or(|node| line.node == Some(node)));
@@ -455,7 +440,7 @@ pub fn update_volume(
     changes: &BTreeMap<String, String>,
     now: Timestamp,
 ) -> Result<Admitted, Refusal> {
-    let mut group = group(state, reports, name, "standbys and backups", now)?;
+    let mut group = group(state, reports, name, now)?;
     if changes.is_empty() || changes.len() > SETTINGS_MAX {
         return Err(Refusal::invalid(format!(
             "volume {name}: give 1 to {SETTINGS_MAX} settings, such as standby.copies=1"
@@ -467,10 +452,6 @@ pub fn update_volume(
         .unwrap_or_default();
     let (protection, unset) = changed(&old, changes);
     let protection = protection.map_err(|why| Refusal::invalid(format!("volume {name}: {why}")))?;
-    if protection.settings().keys().any(|key| key.ends_with(".verify")) {
-        let what = format!("volume {name}: standby.verify or backup.verify");
-        require_level(state, Level::VERIFY, &what, "lose the setting")?;
-    }
     group
         .set_protection(name, protection.clone())
         .map_err(Refusal::not_now)?;

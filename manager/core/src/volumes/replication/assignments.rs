@@ -76,7 +76,7 @@ pub fn assignments(state: &State, node: NodeId) -> Vec<VolumeDuty> {
                 .collect(),
             life: lives.last().cloned().unwrap_or_default(),
             is_first_life: lives.len() == 1,
-            allows_spare_seal: state.level() >= model::Level::SPARE_SEALS,
+            allows_spare_seal: true,
         }
     };
     // The files of a removed volume go before the node has a part in the group of a new one.

@@ -10,7 +10,7 @@ use model::object::{
 use model::spec::VolumeScope;
 use model::task_state::DesiredState;
 use model::volume_duty::{FolderState, VolumeReport};
-use model::{Bytes, Level, NodeId, TaskId, Timestamp};
+use model::{Bytes, NodeId, TaskId, Timestamp};
 
 use super::reports::VolumeReports;
 use crate::stacks::generated;
@@ -116,7 +116,7 @@ impl<'a> Group<'a> {
         now: Timestamp,
     ) -> Result<Self, String> {
         let new = Volume {
-            owner: volumes::owner::of_copy(state, name, source),
+            owner: Some(volumes::owner::of_copy(state, name, source)),
             role: VolumeRole::Take,
             size: state.volume(source).map(|volume| volume.size).unwrap_or_default(),
             ..volumes::blank(state, name.to_owned())
@@ -318,9 +318,7 @@ impl<'a> Group<'a> {
     /// Whether a disk of the home takes no writes, but the home can read all folders, and may give them away.
     pub(super) fn is_read_only(&self) -> bool {
         let is_readable = |v: &Volume| self.home_report(v).is_some_and(|r| r.folder_epoch == v.epoch);
-        self.state.level() >= Level::SPARE_SEALS
-            && self.on_broken_disk().is_some()
-            && self.volumes.iter().all(is_readable)
+        self.on_broken_disk().is_some() && self.volumes.iter().all(is_readable)
     }
 
     /// Whether the home can also seal these folders.
@@ -512,8 +510,7 @@ impl Decision {
         let mut has_reopened = false;
         for mut volume in self.volumes {
             let old = scratch.volume_by_id(volume.id).cloned();
-            volume.upkeep.had_backup |=
-                volume.upkeep.last_backup.is_some() && scratch.level() >= Level::VOLUME_OWNERS;
+            volume.upkeep.had_backup |= volume.upkeep.last_backup.is_some();
             scratch.require_unchanged(Key::Volume(volume.id));
             for known in old.as_deref().into_iter().chain([&volume]) {
                 known

@@ -8,7 +8,7 @@ use model::object::{
     WorkOutcome,
 };
 use model::volume_duty::WorkResult;
-use model::{Bytes, Level, NodeId, Timestamp};
+use model::{Bytes, NodeId, Timestamp};
 
 use super::group::Group;
 use crate::clocks::calendar::CalendarOffset;
@@ -177,10 +177,9 @@ impl Group<'_> {
             .volumes
             .iter()
             .any(|v| v.backup().is_some_and(|own| !own.schedule.is_empty()));
-        let keeps_all = has_schedule && self.state.level() >= Level::BACKUPS_BY_HAND;
         self.edit(|v| {
             let own = v.upkeep.orders.iter_mut().filter(|order| order.number == number);
-            own.for_each(|order| order.keeps_all = keeps_all);
+            own.for_each(|order| order.keeps_all = has_schedule);
         });
         Ok((number, id))
     }
@@ -216,7 +215,6 @@ impl Group<'_> {
 
     /// Takes a backup that brings a lost or unknown volume back as its last one. The managers may have no record of it.
     pub(crate) fn recall_backup(&mut self, sources: &BTreeMap<String, RestoreSource>, at: Timestamp) {
-        let has_lives = self.state.level() >= Level::LIVES;
         self.edit(|v| {
             let source = sources.get(&v.name).filter(|source| source.volume == v.name);
             let Some(read) = source.and_then(|source| source.backup.as_ref()) else {
@@ -225,8 +223,8 @@ impl Group<'_> {
             let (read, upkeep) = (read.repository(&v.name), &mut v.upkeep);
             match &upkeep.protection.backup {
                 Some(own) if own.repository(&v.name) == read => {}
-                None if has_lives => upkeep.restored_from = read,
-                Some(_) | None => return,
+                None => upkeep.restored_from = read,
+                Some(_) => return,
             }
             upkeep.last_backup = upkeep.last_backup.max(Some(at));
         });
@@ -288,12 +286,8 @@ impl Group<'_> {
                     .min()
                     .unwrap_or(self.now);
                 let offset = self.state.calendar_offset();
-                let can_store = self.state.level() >= Level::BACKUPS_BY_HAND;
                 let removed = |v: &Volume| {
-                    let ids = result(v)
-                        .filter(|_| can_store)
-                        .into_iter()
-                        .flat_map(|own| &own.removed);
+                    let ids = result(v).into_iter().flat_map(|own| &own.removed);
                     (
                         v.id,
                         Vec::from_iter(ids.take(REMOVED_MAX).map(|id| format!("{id:.64}"))),

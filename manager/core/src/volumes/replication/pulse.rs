@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use model::{Level, Timestamp};
+use model::Timestamp;
 
 use super::reports::VolumeReports;
 use crate::state::State;
@@ -20,7 +20,7 @@ pub fn next_pulse(state: &State) -> Option<Timestamp> {
         .filter(|own| own.fails_over())
         .filter_map(|own| own.standby);
     let interval = standbys.map(|standby| standby.interval).min()?;
-    (state.level() >= Level::LEADER_PULSE).then(|| state.time() + (interval / 2).clamp(PULSE_MIN, PULSE_MAX))
+    Some(state.time() + (interval / 2).clamp(PULSE_MIN, PULSE_MAX))
 }
 
 /// The time after which the earlier leaders have accepted no heartbeat.

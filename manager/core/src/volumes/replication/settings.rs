@@ -40,7 +40,6 @@ fn strictest<'a>(all: impl Iterator<Item = &'a Protection> + Clone) -> SharedSet
 }
 
 fn set_backup(volume: &mut Volume, backup: Option<BackupSpec>, calendar: Timestamp) {
-    // `had_backup` is set only from the level that knows `former_backup`.
     let has_backups = volume.upkeep.had_backup && volume.upkeep.has_repository();
     let old = std::mem::replace(&mut volume.upkeep.protection.backup, backup);
     let new = volume.upkeep.protection.backup.as_ref();

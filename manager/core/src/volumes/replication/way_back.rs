@@ -6,7 +6,7 @@ use std::time::Duration;
 use model::object::{Activity, Handover, Task, Volume, VolumeRole, WayBack, WorkKind};
 use model::spec::RestartCondition;
 use model::task_state::{DesiredState, TaskState};
-use model::{Level, NodeId, ServiceId, Timestamp};
+use model::{NodeId, ServiceId, Timestamp};
 
 use super::group::{Group, HomeLoss};
 use crate::state::volumes::is_failed_move;
@@ -57,8 +57,7 @@ impl Group<'_> {
         let mut services: Vec<ServiceId> = running.filter(is_settled).map(|t| t.service).collect();
         services.sort_unstable();
         services.dedup();
-        let is_needed = !services.is_empty() && self.state.level() >= Level::WAY_BACK;
-        let back = self.home().filter(|_| is_needed).map(|node| WayBack {
+        let back = self.home().filter(|_| !services.is_empty()).map(|node| WayBack {
             number,
             node,
             services,

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use manager_core::{Action, State, Txn};
 use model::object::{Key, Object, Task};
-use model::{Level, TaskId, Timestamp};
+use model::{TaskId, Timestamp};
 use prost::Message;
 use proto::shared_specs::{self, SharedSpecs};
 use proto::types;
@@ -84,7 +84,7 @@ struct NodeSeenRecord {
     status: Option<types::NodeStatus>,
 }
 
-/// Converts an object for the log. From [`Level::SHARED_SPECS`] on, a task contains its spec only if no task in `state` and no earlier
+/// Converts an object for the log. A task contains its spec only if no task in `state` and no earlier
 /// task of the entry has the same.
 ///
 /// The named task needs no expected version. Only the planner creates tasks, with IDs that are never used again, and only it changes
@@ -98,9 +98,6 @@ fn for_log(
     let Object::Task(task) = object else {
         return object.into();
     };
-    if state.level() < Level::SHARED_SPECS {
-        return object.into();
-    }
     let is_alike = |other: &&Arc<Task>| other.spec_version == task.spec_version && other.has_spec_of(task);
     shared_specs::as_object(match state.task(task.id).filter(is_alike) {
         Some(itself) => shared_specs::naming(task, itself.id),
@@ -243,10 +240,9 @@ pub(crate) fn write_snapshot(
     };
     write(&PLAIN_MAGIC)?;
     write(&header.encode_length_delimited_to_vec())?;
-    let mut specs = (state.level() >= Level::SHARED_SPECS).then(SharedSpecs::default);
+    let mut specs = SharedSpecs::default();
     for object in state.objects() {
-        let wire = (specs.as_mut()).map_or_else(|| (&object).into(), |specs| specs.write(&object));
-        write(&wire.encode_length_delimited_to_vec())?;
+        write(&specs.write(&object).encode_length_delimited_to_vec())?;
     }
     for (index, answer) in state.answers() {
         write(&AnswerRecord::new(index, &answer).encode_length_delimited_to_vec())?;

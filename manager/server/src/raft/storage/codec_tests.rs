@@ -16,8 +16,8 @@ use crate::raft::TXN_MAX;
 use crate::raft::storage::key_ring::KeyRingState;
 use crate::random::RandomIds;
 
-/// Maximum size of a record that the releases up to level 5 read, in bytes.
-const OLD_RECORD_MAX: usize = 16 << 20;
+/// Maximum size of a stored object with its history, in bytes.
+const OBJECT_MAX: usize = 16 << 20;
 /// Maximum size of a message that an agent accepts, in bytes.
 const FRAME_MAX: usize = 8 << 20;
 
@@ -163,7 +163,7 @@ fn have_one_spec(state: &State) -> bool {
 
 #[test]
 fn the_tasks_of_a_service_share_its_spec_in_the_log_in_snapshots_and_in_memory() {
-    let mut follower = Follower::at(Level::SHARED_SPECS);
+    let mut follower = Follower::at(Level::OURS);
     follower.admit(|state, now| admit::create_service(state, web(1_000), now, &mut RandomIds));
     follower.settle();
     assert_eq!(follower.state.tasks().filter(|t| t.is_ready()).count(), 1_000);
@@ -185,7 +185,7 @@ fn the_tasks_of_a_service_share_its_spec_in_the_log_in_snapshots_and_in_memory()
 
 #[test]
 fn a_rollout_writes_the_new_spec_for_its_first_task_only() {
-    let mut follower = Follower::at(Level::SHARED_SPECS);
+    let mut follower = Follower::at(Level::OURS);
     follower.admit(|state, now| admit::create_service(state, web(20), now, &mut RandomIds));
     follower.settle();
     let mut next = web(20);
@@ -209,18 +209,8 @@ fn the_entries_and_the_snapshot_of_level_3_are_read_whole() {
 }
 
 #[test]
-fn below_the_level_of_shared_specs_each_stored_task_has_its_spec() {
-    let mut follower = Follower::at(Level::COPIES);
-    follower.admit(|state, now| admit::create_service(state, web(120), now, &mut RandomIds));
-    follower.settle();
-    let (read, bytes) = follower.restored();
-    assert!(follower.bytes > 120 * 80_000 && bytes > 120 * 80_000);
-    assert!(have_one_spec(&follower.state) && have_one_spec(&read));
-}
-
-#[test]
 fn an_entry_that_names_the_spec_of_a_deleted_task_is_stale() {
-    let mut follower = Follower::at(Level::SHARED_SPECS);
+    let mut follower = Follower::at(Level::OURS);
     follower.admit(|state, now| admit::create_service(state, web(1), now, &mut RandomIds));
     follower.settle();
     let first = follower.state.tasks().next().unwrap().clone();
@@ -244,7 +234,7 @@ fn an_entry_that_names_the_spec_of_a_deleted_task_is_stale() {
 
 #[test]
 fn a_new_task_keeps_the_spec_that_another_loses_in_the_same_entry() {
-    let mut follower = Follower::at(Level::SHARED_SPECS);
+    let mut follower = Follower::at(Level::OURS);
     follower.admit(|state, now| admit::create_service(state, web(1), now, &mut RandomIds));
     follower.settle();
     let mut first = Task::clone(follower.state.tasks().next().unwrap());
@@ -551,7 +541,7 @@ fn objects_with_any_field_at_its_limit_are_planned_written_and_read_again() {
             );
             at_the_limit += usize::from(real > SPEC_BYTES_MAX / 2);
         }
-        let mut follower = Follower::at([Level::COPIES, Level::SHARED_SPECS][long % 2]);
+        let mut follower = Follower::at(Level::OURS);
         follower.act(objects.map(Action::Put).into());
         follower.settle();
         assert_eq!(follower.state.task_count(), 2, "text {long}");
@@ -566,8 +556,8 @@ fn objects_with_any_field_at_its_limit_are_planned_written_and_read_again() {
 }
 
 #[test]
-fn the_histories_of_a_service_and_its_stack_stay_readable_for_earlier_releases() {
-    let mut follower = Follower::at(Level::COPIES);
+fn the_histories_of_a_service_and_its_stack_have_a_limit() {
+    let mut follower = Follower::at(Level::OURS);
     for version in 0..21 {
         let mut spec = web(0);
         spec.name = "shop_web".into();
@@ -580,7 +570,7 @@ fn the_histories_of_a_service_and_its_stack_stay_readable_for_earlier_releases()
         follower.admit(|state, now| admit::deploy_stack(state, stack, true, now, &mut RandomIds));
     }
     for object in follower.restored().0.objects() {
-        assert!(types::Object::from(&object).encoded_len() < OLD_RECORD_MAX);
+        assert!(types::Object::from(&object).encoded_len() < OBJECT_MAX);
     }
 }
 

@@ -244,7 +244,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             }
             let mut installed = installed.lock();
             level.follow(&state);
-            if state.level() >= model::Level::ACCESS && next <= state.index() {
+            if manager_core::state::replay::has_audit_log(&state) && next <= state.index() {
                 audit.skip(next, state.index());
             }
             audit.secure(state.index())?;

@@ -258,8 +258,7 @@ impl NodeConnections {
         (self.ask_status(node, address, w::StatusRequest { barrier, lost_term })).await
     }
 
-    /// Returns the epoch of the cluster in which `node` is a manager. None if the node does not answer in time, is no manager,
-    /// or runs an earlier release.
+    /// Returns the epoch of the cluster in which `node` is a manager. None if the node does not answer in time, or is no manager.
     pub(crate) async fn epoch(&self, node: NodeId, address: &str) -> Option<u64> {
         let [mut client, _] = self.status_clients(node, address);
         let asked = client.status(w::StatusRequest::default());

@@ -353,7 +353,6 @@ impl Control for ControlRpc {
         let (rights, id) = (id.rights.clone(), id.naming(kind, &refs));
         let cluster = self.manager.require_cluster()?;
         let volumes = cluster.dispatcher.volumes.clone();
-        let deletes_files = kind == Kind::Volume && cluster.log.read().level() >= model::Level::REMOVALS;
         let (admitted, _) = self
             .write(id, move |state, _, _| match kind {
                 Kind::Node if !rights.is_admin() => Err(access::lacks_role(&rights, Role::Admin, None)),
@@ -370,7 +369,7 @@ impl Control for ControlRpc {
         Ok(Response::new(wire::RemoveReply {
             ids: admitted.keys.into_iter().map(Key::id_text).collect(),
             warnings: admitted.warnings,
-            deletes_files,
+            deletes_files: kind == Kind::Volume,
         }))
     }
 

@@ -88,7 +88,6 @@ pub(super) async fn login(
     );
     let written = manager.write(origin, move |state, now, ids| {
         Sight::new(state, &rights).require(Role::Deploy, stack_of(&request))?;
-        admit::level::has(state, model::Level::ACCESS, "the registry logins of stacks")?;
         admit::renew_login(state, secret.clone(), now, ids)
     });
     Ok(super::updated(written.await?))

@@ -187,7 +187,7 @@ pub(super) fn with_hidden_values(
     {
         *replicas = *new;
     }
-    // An older client does not send these fields back.
+    // No user writes these fields, so they do not count as a change.
     let mut sent = sent.clone();
     sent.renews_image = wanted.renews_image;
     sent.unsent = wanted.unsent;

@@ -64,7 +64,7 @@ impl ControlRpc {
         self.decide_deploy(request, origin, false)
     }
 
-    /// The decision that a request writes. An older client would not wait for later steps.
+    /// The decision that a request writes.
     pub(super) fn first_step_decision(
         &self,
         request: wire::DeployStackRequest,
@@ -75,8 +75,7 @@ impl ControlRpc {
             .as_ref()
             .map(|stack| stack.namespace.clone())
             .unwrap_or_default();
-        let takes_steps = origin.client_level >= Some(model::Level::DEPLOY_STEPS);
-        let mut deploy = self.decide_deploy(request, origin, takes_steps)?;
+        let mut deploy = self.decide_deploy(request, origin, true)?;
         Ok(Box::new(move |state, now, ids| {
             let mut admitted = deploy(state, now, ids)?;
             transients::renew(state, &mut admitted, &name, now);
@@ -114,7 +113,13 @@ impl ControlRpc {
         );
         let mut deploy = self.plain_deploy(request, origin, takes_steps)?;
         Ok(Box::new(move |state, now, ids| {
-            admit::atomic::arm(state, deploy(state, now, ids)?, &author, limit, now)
+            Ok(admit::atomic::arm(
+                state,
+                deploy(state, now, ids)?,
+                &author,
+                limit,
+                now,
+            ))
         }))
     }
 
@@ -244,17 +249,7 @@ fn judge(
     project: &wire::RemovedProject,
     removal: Option<&wire::RemoveStacksRequest>,
 ) -> Result<(), Refusal> {
-    // An earlier release tells only the images.
-    let declared = project.images.iter().map(|(name, image)| types::DeclaredService {
-        name: name.clone(),
-        image: image.clone(),
-        is_active: true,
-        ..Default::default()
-    });
-    let facts = project.facts.clone().unwrap_or_else(|| types::ProjectFacts {
-        services: declared.collect(),
-        ..Default::default()
-    });
+    let facts = project.facts.clone().unwrap_or_default();
     let facts = ProjectFacts::try_from(facts).map_err(|error| Refusal::invalid(error.to_string()))?;
     let source = StackSource::from(project.source.clone().unwrap_or_default());
     let request = admit::ProjectRequest {
@@ -364,7 +359,6 @@ pub(super) fn history(
 ) -> Result<wire::StackHistoryReply, Status> {
     let state = sight.state;
     if request.namespace.is_empty() {
-        admit::require_stack_history(state).map_err(refused)?;
         let removed = state
             .stacks()
             .filter(|stack| stack.removed_at().is_some() && sight.sees_stack(Some(&stack.name)));
@@ -408,7 +402,6 @@ pub(super) fn source(
             ..Default::default()
         });
     }
-    admit::require_stack_sources(sight.state).map_err(refused)?;
     let stack = record(sight, &request.namespace)?;
     let point = request.point.map(StackPoint::try_from).transpose()?;
     let last = stack.history.last().map(|r| StackPoint::Revision(r.number));
@@ -444,7 +437,7 @@ pub(super) fn release(
         is_installed: admit::is_installed(state, name),
         has_failed_hook: admit::has_failed_hook(state, name),
         expired_jobs: admit::expired_jobs(state, name, &request.job_ttl_seconds, now),
-        takes_steps: state.level() >= model::Level::DEPLOY_STEPS,
+        takes_steps: true,
     })
 }
 

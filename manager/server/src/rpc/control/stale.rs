@@ -2,7 +2,6 @@
 
 use manager_core::access::Sight;
 use manager_core::admit::DeployBasis;
-use model::Level;
 use model::access::Role;
 use proto::control::DeployStackRequest;
 use proto::types::DeployPhase;
@@ -42,9 +41,7 @@ impl ControlRpc {
         let (mut decision, rights) = (decide(self, request, origin)?, origin.rights.clone());
         Ok(Box::new(move |state, now, ids| {
             Sight::new(state, &rights).require(Role::Deploy, Some(&basis.stack))?;
-            if state.level() >= Level::DEPLOY_RESULTS {
-                basis.check(state, || whole(state, now, ids))?;
-            }
+            basis.check(state, || whole(state, now, ids))?;
             decision(state, now, ids)
         }))
     }

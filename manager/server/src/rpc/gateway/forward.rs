@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use http_body_util::{BodyExt, Collected, Full, Limited};
-use model::{Level, NodeId};
+use model::NodeId;
 use proto::authz::Rpc;
 use proto::roles::AnsweredBy;
 use proto::status::{NODE, RETRY};
@@ -131,7 +131,7 @@ impl Gateway {
     async fn try_leader(&self, request: Request, mut inner: impl Handlers) -> Result<Response, Status> {
         let (parts, body) = collected(request).await?;
         let log = self.manager.cluster().map(|cluster| cluster.log.clone());
-        let log = log.filter(|log| !log.role().borrow().leader && log.read().level() >= Level::COPIES);
+        let log = log.filter(|log| !log.role().borrow().leader);
         if let Some((node, address)) = log.and_then(|log| log.leader()) {
             let channel = self.manager.shared.connections.shared(node, &address);
             let answer = tokio::time::timeout(BETTER_LIMIT, complete_answer(channel, rebuild(&parts, &body)));

@@ -3,7 +3,6 @@
 use std::time::{Duration, Instant};
 
 use manager_core::{State, access};
-use model::Level;
 use model::access::{Rights, Role};
 use model::audit::Actor;
 use parking_lot::Mutex;
@@ -62,14 +61,8 @@ impl Gateway {
         let state = self.manager.known_state();
         let nameless = || Status::permission_denied(format!("the forwarded call {} names no user", rpc.path));
         let Some(client) = text(CLIENT) else {
-            // A manager of an earlier release names no user in calls to hosts, and when it leaves the cluster.
-            let is_old = rpc.answered_by == AnsweredBy::NamedHost
-                || state.is_some_and(|state| state.level() < Level::ACCESS);
             let actor = Actor {
-                name: text(OPERATOR)
-                    .or(is_old.then_some(""))
-                    .ok_or_else(nameless)?
-                    .into(),
+                name: text(OPERATOR).ok_or_else(nameless)?.into(),
                 ..Actor::default()
             };
             let role = text(VIEWER).map_or(Role::Admin, |_| Role::Read);

@@ -40,12 +40,11 @@ pub(super) struct CollectedHistory {
 }
 
 impl CollectedHistory {
-    /// Keeps only the backups of the volume that was created at `start`. With an older node, their times must tell.
+    /// Keeps only the backups of the volume that was created at `start`.
     fn hide_other_backups(&mut self, start: Timestamp) {
         let count = self.lines.len();
-        self.lines.retain(|(node, line)| {
-            node.is_some() || line.lineage.map_or(line.at_ms >= start.0, |at| at == start.0)
-        });
+        self.lines
+            .retain(|(node, line)| node.is_some() || line.lineage == Some(start.0));
         if self.lines.len() < count && self.lines.iter().all(|(node, _)| node.is_some()) {
             self.problems.push(HIDDEN.to_owned());
         }
@@ -242,8 +241,7 @@ mod tests {
             ("removed volume", 4, Some(1)),
             ("other cluster", 9, Some(7)),
             ("other program", 9, Some(0)),
-            ("earlier", 4, None),
-            ("later", 9, None),
+            ("unknown", 9, None),
         ] {
             let line = types::SavedContents {
                 id: id.into(),
@@ -255,7 +253,7 @@ mod tests {
         }
         history.hide_other_backups(Timestamp(5));
         let shown = Vec::from_iter(history.lines.iter().map(|(_, line)| line.id.as_str()));
-        assert_eq!(shown, ["own", "later"]);
+        assert_eq!(shown, ["own"]);
         assert!(history.problems.is_empty());
         // The second call has nothing left to hide.
         for _ in 0..2 {

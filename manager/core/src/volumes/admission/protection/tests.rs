@@ -1,6 +1,5 @@
 //! Tests of the standbys and backups that services and stacks give to volumes.
 
-use model::Level;
 use model::spec::{
     Mount, MountKind, PROTECTION_LABEL_PREFIX, STOP_AFTER_MIN, SecretSpec, ServiceMode, ServiceSpec,
     StackSpec,
@@ -133,14 +132,6 @@ fn settings_that_cannot_protect_the_data_are_refused() {
             "{refusal}"
         );
     }
-    let mut old = Sim::new(2);
-    old.write_at(Level::new(4));
-    let refusal = deploy(&mut old, vec![service("a", &[BACKUP])], Some("one")).unwrap_err();
-    assert!(
-        refusal
-            .to_string()
-            .contains("volume data: standby, backup or max_pause: this needs feature level 5")
-    );
     let mut sim = running(vec![several(service("a", &["data"]))]);
     let refusal = deploy(&mut sim, vec![service("a", &[BACKUP])], Some("one")).unwrap_err();
     assert!(refusal.to_string().contains("it has the scope node"), "{refusal}");

@@ -1,8 +1,8 @@
 //! The commands of users: their refusals, the contents that a restore chooses, and the volumes of a restored cluster.
 
+use model::Timestamp;
 use model::object::{NodeDescription, WorkKind};
 use model::spec::{Generated, STACK_LABEL, SecretSpec, SecretWish, StackSpec};
-use model::{Level, Timestamp};
 
 use super::*;
 use crate::admit::{
@@ -213,11 +213,6 @@ fn each_refusal_names_the_volume_and_the_way_out() {
         ("promote data unverified=", "--accept-loss"),
         ("promote data accept= unverified=", "ok data+wal"),
     ]);
-    hosts.write_at(Level::new(6));
-    check(&hosts, &[("promote data accept= unverified=", "E_LEVEL: volume data: a promotion with --no-verify")]);
-    hosts.write_at(Level::FIRST_RELEASE);
-    let all = ["move data", "promote data", "snapshot data", "backup data", "rm data s", "update data max_pause=1s", "restore data s", "restore data s to=new"];
-    check(&hosts, &all.map(|line| (line, "E_LEVEL: volume data")));
 }
 
 #[test]
@@ -742,15 +737,12 @@ fn a_restore_cannot_reach_another_backup_with_the_same_id() {
         ("restore data b1 | data:b1 wal:b1 data:b1+5", "abcd0ef"),
         ("restore data abcd1ef only= | data:b1 data:b1", "abcd1ef"),
     ] {
-        for (level, shown) in [(Level::new(7), restic_id), (Level::LISTED_RESTORES, "b1")] {
-            let mut hosts = with_backups();
-            hosts.write_at(level);
-            carry_out(&mut hosts, line);
-            let source = hosts.upkeep().handover.clone().unwrap().restore.unwrap();
-            assert_eq!(source.id, restic_id, "{line}");
-            carry_out(&mut hosts, "cancel data");
-            assert_eq!(hosts.upkeep().outcomes.last().unwrap().id, shown, "{line}");
-        }
+        let mut hosts = with_backups();
+        carry_out(&mut hosts, line);
+        let source = hosts.upkeep().handover.clone().unwrap().restore.unwrap();
+        assert_eq!(source.id, restic_id, "{line}");
+        carry_out(&mut hosts, "cancel data");
+        assert_eq!(hosts.upkeep().outcomes.last().unwrap().id, "b1", "{line}");
     }
 }
 

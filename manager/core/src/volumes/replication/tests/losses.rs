@@ -18,12 +18,9 @@ impl Hosts {
         self.silent.insert(node);
         self.dead.insert(NodeId(node));
         let mut home = (**self.state.node(NodeId(node)).unwrap()).clone();
-        assert_eq!(
-            crate::nodes::node_health::after_shutdown(&self.state, &home, at),
-            None
-        );
+        assert_eq!(crate::nodes::node_health::after_shutdown(&home, at), None);
         home.status = crate::nodes::node_health::after_farewell(&self.state, &home, true);
-        let status = crate::nodes::node_health::after_shutdown(&self.state, &home, at).unwrap();
+        let status = crate::nodes::node_health::after_shutdown(&home, at).unwrap();
         let actions = vec![Action::NodeSeen {
             node: NodeId(node),
             description: None,

@@ -123,12 +123,9 @@ fn break_first_disk(hosts: &mut Hosts) {
 }
 
 #[test]
-fn a_move_off_a_broken_disk_needs_level_8_and_warns_of_a_standby() {
+fn a_move_off_a_broken_disk_warns_of_a_standby() {
     let mut hosts = one_volume("standby.copies=1");
     break_first_disk(&mut hosts);
-    hosts.write_at(model::Level::new(7));
-    assert_has(&hosts.move_to(2).unwrap_err(), "cannot move");
-    hosts.write_at(model::Level::OURS);
     hosts.move_to(2).unwrap();
     assert_has(&hosts.described().1.move_warning, "replace the standby on n2");
 }

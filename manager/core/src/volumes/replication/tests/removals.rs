@@ -1,8 +1,8 @@
 //! Tests of the removal of volumes whose nodes are away.
 
+use model::NodeId;
 use model::object::{Moment, VolumeContent, VolumeRole};
 use model::volume_duty::FolderState;
-use model::{Level, NodeId};
 
 use super::{Hosts, assert_has, database};
 use crate::admit;
@@ -11,13 +11,12 @@ use crate::volumes::replication::{Group, assignments, describe, record_of_remova
 use crate::volumes::tests::{on, service};
 
 /// The volume `data` is removed while its standby on node 2 is down.
-fn removed_without_its_standby(level: Level) -> Hosts {
+fn removed_without_its_standby() -> Hosts {
     let mut hosts = Hosts::with(2, database("standby.copies=1"));
     hosts.steps(10);
     assert_eq!(hosts.standbys(), [2]);
     hosts.remove_web();
     hosts.down(2, 60);
-    hosts.write_at(level);
     let removed = admit::remove_volumes(&hosts.state, &hosts.reports, &["data".into()]);
     hosts.admit(removed);
     hosts.steps(5);
@@ -26,7 +25,7 @@ fn removed_without_its_standby(level: Level) -> Hosts {
 
 #[test]
 fn a_removed_volume_is_listed_until_its_last_node_has_confirmed() {
-    let mut hosts = removed_without_its_standby(Level::REMOVALS);
+    let mut hosts = removed_without_its_standby();
     let (row, _) = describe(&hosts.state, None, &["data".into()], hosts.now).remove(0);
     assert_eq!((row.state, row.copies), ("removing", vec!["n2".to_owned()]));
     let record = assignments(&hosts.state, NodeId(2)).remove(0).volume;
@@ -61,7 +60,7 @@ fn the_ended_tasks_of_a_removed_volume_do_not_bind_the_next_one_of_its_name() {
 
 #[test]
 fn a_new_volume_avoids_the_nodes_that_must_still_delete_its_name() {
-    let mut hosts = removed_without_its_standby(Level::REMOVALS);
+    let mut hosts = removed_without_its_standby();
     hosts.revive(2);
     hosts.silent.insert(2);
     hosts.add(on(service("web", 1, &["data"]), "n2"));
@@ -76,7 +75,7 @@ fn a_new_volume_avoids_the_nodes_that_must_still_delete_its_name() {
 
 #[test]
 fn a_listed_folder_holds_up_a_removal_unless_its_node_has_spared_it() {
-    let mut hosts = removed_without_its_standby(Level::REMOVALS);
+    let mut hosts = removed_without_its_standby();
     hosts.reports(2, "data", VolumeContent::Files);
     hosts.revive(2);
     hosts.steps(5);
@@ -96,14 +95,8 @@ fn a_home_that_has_run_no_task_spares_a_folder_without_an_epoch() {
 }
 
 #[test]
-fn older_agents_get_no_removal() {
-    let hosts = removed_without_its_standby(Level::COPIES);
-    assert_eq!(hosts.state.removed_volumes().count(), 0);
-}
-
-#[test]
 fn a_restore_avoids_the_nodes_that_must_still_delete_its_name() {
-    let mut hosts = removed_without_its_standby(Level::REMOVALS);
+    let mut hosts = removed_without_its_standby();
     let check = |hosts: &Hosts| {
         let group = Group::of_new(&hosts.state, &hosts.reports, "data", "data", hosts.now);
         group.unwrap().check_node(NodeId(2))
