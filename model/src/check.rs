@@ -31,7 +31,6 @@ pub use endpoint::{
 };
 pub use file::file;
 pub use network::{added_subnets, network, overlap, predefined_network};
-pub use placement::is_label;
 pub use route::{cannot_answer, host as route_host, routes};
 pub use route_claims::RouteClaims;
 pub use route_map::RouteMap;

@@ -305,7 +305,6 @@ pub fn uses_labels(container: &ContainerSpec) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::spec::{Mount, TmpfsMount};
 
     #[test]
     fn each_task_gets_its_own_values() {

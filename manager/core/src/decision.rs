@@ -8,7 +8,7 @@ use model::object::{Key, Object};
 use model::spec::NameError;
 
 use crate::allocate::EndpointError;
-use crate::state::{FindError, Kind, Scratch, State};
+use crate::state::{FindError, Kind, Scratch};
 use crate::txn::{Action, StackChange, Txn};
 
 /// Maximum length of the stored name of a request's author, in characters.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{Dependency, DependencyCondition, RestartCondition, RestartPolicy, StackSpec, TaskSpec};
+use super::{Dependency, RestartCondition, RestartPolicy, StackSpec, TaskSpec};
 
 /// Time limit of the pre_stop hooks of a Compose container. Compose itself has none.
 const STOP_HOOKS_MAX: Duration = Duration::from_mins(10);

@@ -6,7 +6,7 @@ use model::spec::Starts;
 use model::{Level, NodeId};
 
 use super::check_write_tests::{cluster, says, stack};
-use super::{PolicyChanges, confine_stack, update_policy};
+use super::{PolicyChanges, confine_stack};
 use crate::admit::{self, older_client};
 use crate::network::routes::service_named;
 use crate::orchestrate::tests::Sim;

@@ -56,7 +56,7 @@ pub(super) fn choose(state: &State, scratch: &mut Scratch, stack: &mut StackSpec
 }
 
 /// Lets no hook wait for a workload that may never get ready before it: one without replicas, or one whose init container may await the hook.
-pub(super) fn avoid_deadlocks(state: &State, stack: &mut StackSpec) {
+pub(super) fn avoid_deadlocks(stack: &mut StackSpec) {
     let Some(release) = &stack.release else {
         return;
     };

@@ -297,13 +297,11 @@ fn move_numbers(scratch: &mut Scratch, was: &[Arc<Service>], is: &[Arc<Service>]
 
 #[cfg(test)]
 mod tests {
-    use model::object::Object;
     use model::spec::{DiscoveryName, NetworkSpec, StackSpec};
 
     use super::*;
     use crate::admit::{deploy_stack, rollback_stack};
     use crate::orchestrate::tests::{Sim, joined, spec};
-    use crate::txn::{Action, Txn};
 
     /// Each service comes with its names, one letter each. `f` and `g` have one fixed port. A capital is the name of a slot.
     /// Returns the warnings.

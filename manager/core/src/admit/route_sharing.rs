@@ -7,8 +7,7 @@ use std::collections::BTreeSet;
 use model::ServiceId;
 use model::spec::{Route, RouteAuth, ServiceSpec};
 
-use super::Refusal;
-use crate::network::routes::sharing::{HostShares, by_host, hosts_of};
+use crate::network::routes::sharing::{by_host, hosts_of};
 use crate::network::routes::{logins, service_named};
 use crate::state::{State, stack_of_service};
 

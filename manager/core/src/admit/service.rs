@@ -1,7 +1,6 @@
 //! Creates, changes, scales and removes services.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use model::compose_names::{CONTAINER_NAME_LABEL, name_labels};
 use model::ids::IdSource;
@@ -11,7 +10,6 @@ use model::spec::{
     ServiceSpec, UpdateOrder, is_local_driver, volume_mount,
 };
 use model::task_state::TaskState;
-use model::units::format_duration;
 use model::{ConfigId, NetworkId, SecretId, ServiceId, Timestamp, check};
 
 use super::{
@@ -20,7 +18,6 @@ use super::{
 };
 use crate::allocate;
 use crate::network::routes::authorities;
-use crate::nodes::node_health::heartbeat_for;
 use crate::orchestrate::{holds_slot, only_restarts, revision, route_ports};
 use crate::stacks::way_back::common_place;
 use crate::state::migrations::interrupted_migrations;

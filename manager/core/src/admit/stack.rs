@@ -18,7 +18,7 @@ use super::{
     service, switch,
 };
 use crate::network::routes::authorities;
-use crate::orchestrate::shortfall::{has_ended, has_failed_for_good};
+use crate::orchestrate::shortfall::has_failed_for_good;
 use crate::orchestrate::{is_paused_by_failure, lost_restart, names_other_restart, revision, stop_timeout};
 use crate::state::migrations::{interrupted_by, interruptions, is_awaited, keeps_crashing};
 use crate::state::{
@@ -88,7 +88,7 @@ pub(super) fn deploy_part(
         change.warnings.extend(older);
     }
     change.warnings.extend(dependencies::skip(state, &mut stack));
-    super::hook_jobs::avoid_deadlocks(state, &mut stack);
+    super::hook_jobs::avoid_deadlocks(&mut stack);
     let skipped = super::hook_jobs::choose(state, &mut change.scratch, &mut stack);
     change.warnings.extend(skipped);
     if stack.reading == Reading::Compose {

@@ -3,8 +3,6 @@
 
 use model::object::{AcmeAccount, AcmeSettings, Issuers};
 
-use crate::state::State;
-
 /// Maximum number of spare accounts. The one that has been unused for the longest time is dropped.
 pub(super) const SPARE_ACCOUNTS_MAX: usize = 16;
 

@@ -7,7 +7,7 @@ use model::assignment::{AssignmentSet, ServiceAccess};
 use model::object::{Kind, Node, Object, PortInUse, UpdateState};
 use model::spec::{
     Dependency, DependencyCondition, ErrorPage, PageSource, PortSpec, Protocol, PublishMode,
-    ROUTE_HOST_LABEL, Route, RouteAuth, RouteProtocol, RouteTls, SecretSpec, ServiceSpec, StackSpec, TaskTls,
+    ROUTE_HOST_LABEL, Route, RouteAuth, RouteTls, SecretSpec, ServiceSpec, StackSpec, TaskTls,
 };
 
 use crate::admit::{self, Admitted, ClusterChanges, Refusal, Steer};

@@ -19,7 +19,6 @@ use super::{
     Restart, SlotTasks, Wake, by_slot, dependencies, lost, make_task, may_have_process, node, restart_after,
     retire_ended, start_prepared,
 };
-use crate::clocks::calendar::CalendarOffset;
 use crate::state::{Scratch, State};
 
 /// Time for which a client can still read the output and the exit code of a job that is removed after its end.

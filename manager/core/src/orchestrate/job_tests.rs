@@ -3,14 +3,13 @@
 use std::time::Duration;
 
 use model::job::JobRun;
-use model::object::{Availability, Object};
+use model::object::Availability;
 use model::spec::{RUNS_ACTIVE_MAX, RestartCondition, Schedule, UpdateConfig};
 use model::standing::{ServiceStanding, ServiceView};
 
 use super::*;
 use crate::admit;
 use crate::orchestrate::tests::{Sim, spec};
-use crate::txn::{Action, Txn};
 
 fn job(image: &str, completions: u32, max_concurrent: u32) -> ServiceSpec {
     let mut spec = spec(image, 1);

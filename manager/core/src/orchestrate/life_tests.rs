@@ -172,7 +172,7 @@ fn only_a_written_restart_policy_replaces_a_container() {
 
 #[test]
 fn an_older_client_gives_the_default_restart_and_keeps_the_container() {
-    let (old, new) = (Level::STOPPED, Level::OURS);
+    let (old, new) = (Level::new(6), Level::OURS);
     let (plain, restarted) = (service("web", "v1"), web_with(RestartCondition::OnFailure));
     for (client, stays) in [(old, true), (new, false)] {
         let mut sim = project(std::slice::from_ref(&plain));

@@ -1,6 +1,7 @@
 //! An in-memory cluster for tests: the real state and the real planner, with simple simulated nodes.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use model::ids::IdSource;

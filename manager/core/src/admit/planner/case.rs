@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use model::object::{Object, SourceRole};
-use model::spec::{ProjectFacts, Reading, ServiceSpec, StackSource, StackSpec};
+use model::spec::{ProjectFacts, ServiceSpec, StackSource, StackSpec};
 
 use super::places::{DataPlace, is_on_node};
 use crate::admit::releases;

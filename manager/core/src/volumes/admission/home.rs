@@ -351,7 +351,7 @@ fn for_other_contents(state: &State, old: &Volume, home: Option<NodeId>) -> Upke
 /// [`Refusal`] if a volume is missing or moves, or if a service or a task uses it.
 pub fn remove_volumes(state: &State, reports: &VolumeReports, names: &[String]) -> Result<Admitted, Refusal> {
     let mut scratch = Scratch::new(state);
-    let (mut keys, mut warnings) = (Vec::new(), Vec::new());
+    let mut keys = Vec::new();
     for name in names {
         let volume = state
             .volume(name)
