@@ -31,11 +31,10 @@ pub use endpoint::{
 };
 pub use file::file;
 pub use network::{added_subnets, network, overlap, predefined_network};
-pub use placement::is_label;
 pub use route::{cannot_answer, host as route_host, routes};
 pub use route_claims::RouteClaims;
 pub use route_map::RouteMap;
-pub use service::{GROWTH_BYTES_MAX, changed_service, reserved_label, service};
+pub use service::{changed_service, reserved_label, service};
 pub use stack::{StackObject, stack};
 
 /// Maximum size of one argument or `NAME=VALUE` with its final NUL, in bytes (`MAX_ARG_STRLEN` in execve(2)).

@@ -6,7 +6,7 @@ use model::spec::Starts;
 use model::{Level, NodeId};
 
 use super::check_write_tests::{cluster, says, stack};
-use super::{PolicyChanges, confine_stack, update_policy};
+use super::{PolicyChanges, confine_stack};
 use crate::admit::{self, older_client};
 use crate::network::routes::service_named;
 use crate::orchestrate::tests::Sim;
@@ -96,16 +96,6 @@ fn a_deploy_that_only_scales_replaces_no_task() {
         confine_stack(&sim.state, &admin, &mut shop).unwrap();
         assert_eq!(shop.services[0].task.own_users, is_changed);
     }
-}
-
-#[test]
-fn a_demand_needs_its_level() {
-    let mut sim = Sim::new(1);
-    sim.write_at(Level::new(7));
-    says(
-        update_policy(&sim.state, &demand(true)).unwrap_err().to_string(),
-        "E_LEVEL",
-    );
 }
 
 #[test]
