@@ -299,13 +299,14 @@ impl TaskSpec {
         host.into_iter().chain(self.no_network.then_some(NO_NETWORK))
     }
 
-    /// This spec with the constraints, the preferences and the limit per node of `other`. As in Swarm, they say where a task runs, and
+    /// This spec with the constraints, preferences, platforms and limit per node of `other`. As in Swarm, they say where a task runs, and
     /// not what. `None` if they are the same, and for Compose services and pods, whose tools make new containers.
     pub fn placed_like(&self, other: &Self) -> Option<Self> {
         let placement = Placement {
             constraints: other.placement.constraints.clone(),
             spread: other.placement.spread.clone(),
             max_replicas_per_node: other.placement.max_replicas_per_node,
+            platforms: other.placement.platforms.clone(),
             ..self.placement.clone()
         };
         let is_of_swarm = other.life() == super::Life::Swarm && other.container_name.is_empty();

@@ -1,3 +1,5 @@
+defaults-9dba088e:
+- versions
 tools-c3c46a80:
 - engine-parts
 - fixed-settings

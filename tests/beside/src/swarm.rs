@@ -2,6 +2,7 @@
 //!
 //! `docs/design/beside-swarm.md` explains the method.
 
+mod defaults;
 mod draw;
 mod excuses;
 mod judge;

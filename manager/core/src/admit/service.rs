@@ -380,11 +380,14 @@ pub(super) fn change(
     super::limits::check_files(scratch, &spec, Some(&*service.spec))?;
     let old = &service.spec;
     keep_scaled(&mut spec, old, warnings);
-    // Only the request for a whole stack has a cause, and its platform is the key of a file.
-    let has_written_platform = scratch.occasion.cause.is_some() && !spec.task.placement.platforms.is_empty();
+    // Only the request for a whole stack has a cause, and its files seldom name a platform. A job would run again for new platforms.
+    let keeps_platforms = match scratch.occasion.cause {
+        Some(_) => spec.task.placement.platforms.is_empty(),
+        None => spec.mode.is_job(),
+    };
     let restates = |known: &model::spec::TaskSpec| {
         spelling::means_the_same(&spec.task, known)
-            || (!has_written_platform && spelling::only_restates_platforms(scratch, &spec.task, known))
+            || (keeps_platforms && spelling::only_restates_platforms(scratch, &spec.task, known))
     };
     if restates(&old.task) {
         spec.task.clone_from(&old.task);

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
+use super::defaults;
 use super::life::{ApiCall, Life, MANAGER, WORKER, edit};
 use crate::dice::Dice;
 use crate::registry::ADDRESS;
@@ -238,13 +239,20 @@ impl CallDrawer {
         service
     }
 
+    fn replace_service(&mut self, service: &mut DrawnService) {
+        self.send(
+            MANAGER,
+            "DELETE",
+            &format!("/services/{}", service.name),
+            Value::Null,
+        );
+        *service = self.create_service(service.host);
+    }
+
     fn change_service(&mut self, service: &mut DrawnService) {
         let path = format!("/services/{}", service.name);
         match (self.dice.below(10), service.replicas, service.config.clone()) {
-            (0, ..) => {
-                self.send(MANAGER, "DELETE", &path, Value::Null);
-                *service = self.create_service(service.host);
-            }
+            (0, ..) => self.replace_service(service),
             (1, Some(replicas), _) => {
                 // Docker is free to choose the replica that goes, so all go.
                 service.replicas = Some((replicas + 1) % 3);
@@ -276,6 +284,10 @@ impl CallDrawer {
                 let count = self.dice.below(3);
                 let changes = self.settings(count);
                 self.update(&path, changes);
+                // Only Docker has made a version, so all later answers about this service would differ.
+                if defaults::are_written_out(&self.steps) {
+                    self.replace_service(service);
+                }
             }
         }
         self.get(MANAGER, &path);

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 
 use serde_json::{Value, json};
 
+use super::defaults::demanded;
 use super::draw::draw;
 use super::excuses::{distinct, excuse};
 use super::life::{ApiCall, Life, MANAGER, WORKER};
@@ -86,7 +87,8 @@ impl Judge for Swarm {
         let mut differences = Vec::new();
         for (step, line) in record.life.steps().into_iter().enumerate() {
             let (expected, found, before) = (&record.answers[step], &ours.answers[step], differences.len());
-            for (kind, mismatch) in distinct(&record.life.steps[..=step], &expected.seen, &found.seen) {
+            let calls = &record.life.steps[..=step];
+            for (kind, mismatch) in distinct(calls, &demanded(calls, &expected.seen), &found.seen) {
                 if let Some(row) = excuse(&kind) {
                     verdict.excused.insert(row);
                 } else if !candidate.ignored.contains(&kind) {

@@ -5,16 +5,27 @@ use model::spec::{Mount, MountKind, Platform, RestartCondition, STACK_LABEL};
 use super::*;
 
 #[test]
-fn platforms_replace_a_task_only_if_they_choose_other_nodes() {
-    for (os, version) in [("", 1), ("windows", 2)] {
+fn platforms_are_stored_and_replace_a_task_only_if_they_exclude_its_node() {
+    let running_task = |sim: &Sim| {
+        let mut tasks = sim.tasks("shop_db").into_iter();
+        tasks
+            .find(|task| task.is_ready() && task.is_live())
+            .map(|task| task.id)
+    };
+    for (os, is_kept) in [("", true), ("windows", false)] {
         let mut sim = running();
+        let first = running_task(&sim);
         let platform = Platform {
             os: os.into(),
             arch: String::new(),
         };
-        sim.changes_service("shop_db", |spec| spec.task.placement.platforms = vec![platform]);
-        let db = sim.state.services().find(|s| s.spec.name == "shop_db").unwrap();
-        assert_eq!(db.spec_version, version, "{os}");
+        for platforms in [vec![platform], Vec::new()] {
+            sim.changes_service("shop_db", |spec| {
+                spec.task.placement.platforms.clone_from(&platforms)
+            });
+            assert_eq!(sim.spec_of("shop_db").task.placement.platforms, platforms, "{os}");
+            assert_eq!(running_task(&sim) == first, is_kept, "{os}");
+        }
     }
     let (mut sim, mut stack) = (Sim::new(2), shop("one", "first"));
     stack.services[1].task.placement.platforms = vec![Platform::default()];
