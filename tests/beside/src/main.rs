@@ -59,9 +59,6 @@ enum WaysCommand {
         /// Wait so many seconds for each effect, exit code and result
         #[arg(long, default_value_t = 45)]
         patience: u32,
-        /// Leave out what a program before feature level 8 lacks: results, `--to good`, and Swarm files from git
-        #[arg(long)]
-        older: bool,
     },
 }
 
@@ -362,7 +359,6 @@ fn execute_ways(command: WaysCommand) -> io::Result<bool> {
             hosts,
             jobs,
             patience,
-            older,
         } => {
             let comparison = WaysComparison {
                 rswarm: program(&rswarm)?,
@@ -370,7 +366,6 @@ fn execute_ways(command: WaysCommand) -> io::Result<bool> {
                 hosts,
                 jobs,
                 patience: Duration::from_secs(patience.into()),
-                is_older: older,
             };
             comparison.compare()
         }

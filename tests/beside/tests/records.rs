@@ -130,7 +130,6 @@ fn ways_agree(candidate: &Candidate) -> Result<(), Failed> {
         hosts: candidate.hosts,
         jobs: SEEDS_OF_WAYS.len(),
         patience: candidate.patience,
-        is_older: false,
     };
     comparison
         .compare()?

@@ -25,8 +25,6 @@ pub(crate) struct Action {
     pub(crate) lasts: &'static [u32],
     /// Whether it needs a round of its own, because other events would disturb its steps or its checks.
     pub(crate) is_solitary: bool,
-    /// A command or option that earlier releases lack. With such a release, the event does nothing.
-    pub(crate) needs: &'static str,
     /// The commands of rswarm that it types.
     pub(crate) commands: &'static [&'static str],
     pub(crate) run: fn(&Turn) -> Outcome,
@@ -42,7 +40,6 @@ impl Action {
         harm: Harm::None,
         lasts: &[],
         is_solitary: false,
-        needs: "",
         commands: &[],
         run: |_| Ok(()),
     };

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::path::Path;
-use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -86,7 +85,7 @@ pub fn run(programs: &Programs, schedule: &Schedule, patience: Duration) -> Repo
         skipped: skip_missing_releases(programs, &mut schedule),
         ..Report::default()
     };
-    let schedule = &playable(programs, schedule);
+    let schedule = &schedule;
     let outcome = Cluster::new(programs, schedule).and_then(|cluster| {
         let world = World::new(cluster, &schedule.workloads, Patience::new(patience));
         // The clients are on a machine of their own, which reaches only these hosts.
@@ -108,8 +107,7 @@ fn skip_missing_releases(programs: &Programs, schedule: &mut Schedule) -> Vec<St
     let mut skipped = Vec::new();
     for round in &mut schedule.rounds {
         round.retain(|event| {
-            let command = if event.is(UPGRADE) { PREVIOUS } else { event.variant.as_str() };
-            let is_missing = programs.earlier().contains(&(command, None));
+            let is_missing = programs.previous.is_none() && (event.is(UPGRADE) || event.variant == PREVIOUS);
             if is_missing {
                 skipped.push(format!(
                     "skipped `{event}`: the folder in RSWARM_RELEASES lacks its release, which .ci/releases builds"
@@ -127,31 +125,6 @@ fn first_program<'a>(programs: &'a Programs, schedule: &Schedule) -> &'a Path {
         Some(previous) if schedule.rounds.iter().flatten().any(|event| event.is(UPGRADE)) => previous,
         Some(_) | None => &programs.rswarm,
     }
-}
-
-/// The schedule without the workloads that the first program cannot set up, and without their events.
-fn playable(programs: &Programs, mut schedule: Schedule) -> Schedule {
-    let program = first_program(programs, &schedule);
-    let lacks = |command: &str| {
-        let help = Command::new(program)
-            .args(command.split(' '))
-            .arg("--help")
-            .output();
-        help.is_ok_and(|help| !help.status.success())
-    };
-    for unknown in Workload::ALL {
-        if !unknown.needs().is_some_and(lacks) {
-            continue;
-        }
-        schedule.workloads.retain(|workload| *workload != unknown);
-        for round in &mut schedule.rounds {
-            round.retain(|event| {
-                let workload = catalogue::action_of(event).and_then(|action| action.workload);
-                workload != Some(unknown) && unknown.services().all(|service| event.place != service.name)
-            });
-        }
-    }
-    schedule
 }
 
 /// Ends the clients, also after a panic.
@@ -367,12 +340,6 @@ fn queue_of(planned: &Planned) -> Option<String> {
 /// Runs an event, and also returns it as it really happened.
 fn take_turn(round: &Round, planned: &Planned) -> (Outcome, Option<Event>) {
     let Planned { event, action, host } = *planned;
-    if !action.needs.is_empty() {
-        match round.world.knows(action.needs) {
-            Ok(true) => {}
-            other => return (other.map(drop), None),
-        }
-    }
     let time = Duration::from_secs(event.seconds.into());
     let turn = Turn {
         world: round.world,
@@ -457,23 +424,19 @@ mod tests {
     #[test]
     fn an_event_without_its_release_is_left_out_and_reported() {
         let text = "managers 1\nworkers 1\nworkloads web\nround\n0s upgrade as=straight\nround\n\
-                    1s web-update as=rswarm-previous\n2s web-update as=rswarm-oldest\n3s web-update as=docker\n";
-        for (has_oldest, has_previous, starts) in [
-            (true, true, vec![0, 1, 2, 3]),
-            (false, true, vec![0, 1, 3]),
-            (true, false, vec![2, 3]),
-        ] {
+                    1s web-update as=rswarm-previous\n2s web-update as=docker\n";
+        for (has_previous, starts) in [(true, vec![0, 1, 2]), (false, vec![2])] {
             let programs = Programs {
                 rswarm: "new".into(),
                 workload: "workload".into(),
-                oldest: has_oldest.then(|| "oldest".into()),
+
                 previous: has_previous.then(|| "previous".into()),
             };
             let mut schedule: Schedule = text.parse().unwrap();
             let skipped = skip_missing_releases(&programs, &mut schedule);
             let left = Vec::from_iter(schedule.rounds.iter().flatten().map(|event| event.at));
             assert_eq!(left, starts);
-            assert_eq!(skipped.len(), 4 - left.len());
+            assert_eq!(skipped.len(), 3 - left.len());
         }
     }
 }

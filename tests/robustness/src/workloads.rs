@@ -92,16 +92,6 @@ impl Workload {
         }
     }
 
-    /// A command that only those releases have which can run this workload.
-    pub(crate) fn needs(self) -> Option<&'static str> {
-        match self {
-            Self::Follow => Some("stack follow"),
-            Self::Pod => Some("port-forward"),
-            Self::Chart => Some("up --reuse-values"),
-            Self::Web | Self::Ledger | Self::Project | Self::Tenant => None,
-        }
-    }
-
     /// The command that deploys this version from the files. A followed stack gets the version of its newest commit.
     pub(crate) fn deploy(self, version: &str) -> String {
         match self {

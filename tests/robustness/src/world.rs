@@ -85,8 +85,6 @@ pub(crate) struct Expected {
     pub(crate) has_receiver: bool,
     /// Whether a clone has booted. Its problem lasts for an hour.
     pub(crate) had_clone: bool,
-    /// Whether an earlier release has deployed the workloads.
-    pub(crate) was_upgraded: bool,
     /// Commands that tidy up after the checks of this round.
     pub(crate) afterwards: Vec<String>,
 }
@@ -261,11 +259,6 @@ impl World {
             through.peer()
         );
         self.insist(host, &join).map(drop)
-    }
-
-    /// Whether the program has this command or option. An earlier release may lack it.
-    pub(crate) fn knows(&self, words: &str) -> Outcome<bool> {
-        Ok(self.cluster.ask(self.manager(), &format!("{words} --help"))?.ok())
     }
 
     /// What the managers say about the volume of the ledger.

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
 
-use super::life::{Act, Life, Step, Way};
+use super::life::{Act, Life};
 use super::player::Player;
 use super::sender::StackSender;
 use crate::campaign::side_by_side;
@@ -29,8 +29,6 @@ pub struct WaysComparison {
     pub jobs: usize,
     /// The time for each effect, exit code and result.
     pub patience: Duration,
-    /// Whether the program is from before feature level 8, and lacks results, `--to good` and `stack follow --dialect`.
-    pub is_older: bool,
 }
 
 impl WaysComparison {
@@ -63,11 +61,6 @@ impl WaysComparison {
         for (line, names) in summary.into_inner() {
             println!("{:4} {line}: {}", names.len(), names.join(" "));
         }
-        if self.is_older {
-            println!(
-                "not judged: the stored results. Command has taken the place of Follow, and Rollback that of BackToGood"
-            );
-        }
         let passed = passed.into_inner();
         println!("lives: {passed} passed, {} failed", self.lives.len() - passed);
         Ok(passed > 0 && passed == self.lives.len())
@@ -86,13 +79,12 @@ impl WaysComparison {
             let _shared = leader.read();
             StackSender::new(entrances, stack)?
         };
-        let mut player = Player::new(sender, self.patience, self.is_older);
+        let mut player = Player::new(sender, self.patience);
         let kill_delay = Duration::from_millis(life.kill_delay_ms);
         let fault = life.steps.iter().enumerate().find_map(|(index, step)| {
             let alone = (step.act == Act::KilledLeader).then(|| leader.write());
             let _shared = alone.is_none().then(|| leader.read());
-            let step = if self.is_older { for_older(*step) } else { *step };
-            player.take(step, kill_delay).err().map(|fault| (index, fault))
+            player.take(*step, kill_delay).err().map(|fault| (index, fault))
         });
         for row in &player.rows {
             note(format!("excused by {row}"));
@@ -111,14 +103,4 @@ impl WaysComparison {
         );
         Ok(Some(report.trim_end().replace('\n', "\n    ")))
     }
-}
-
-fn for_older(step: Step) -> Step {
-    let [by, then] = [step.by, step.then].map(|way| if way == Way::Follow { Way::Command } else { way });
-    let act = if step.act == Act::BackToGood {
-        Act::Rollback
-    } else {
-        step.act
-    };
-    Step { act, by, then }
 }

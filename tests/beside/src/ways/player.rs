@@ -49,7 +49,6 @@ pub(super) type Judged<T = ()> = Result<T, WayFault>;
 pub(super) struct Player<'a> {
     pub(super) sender: StackSender<'a>,
     pub(super) patience: Duration,
-    pub(super) is_older: bool,
     /// The stack after the last change.
     pub(super) shop: Option<Shop>,
     /// The name of the present act.
@@ -67,11 +66,10 @@ pub(super) struct Player<'a> {
 }
 
 impl<'a> Player<'a> {
-    pub(super) fn new(sender: StackSender<'a>, patience: Duration, is_older: bool) -> Self {
+    pub(super) fn new(sender: StackSender<'a>, patience: Duration) -> Self {
         Self {
             sender,
             patience,
-            is_older,
             shop: None,
             act: String::new(),
             rows: BTreeSet::new(),
@@ -220,9 +218,6 @@ impl<'a> Player<'a> {
 
     /// Waits until the new revisions have these results. If none are named, each new revision must succeed.
     pub(super) fn results(&mut self, expected: &[&str]) -> Judged {
-        if self.is_older {
-            return Ok(());
-        }
         let words = format!("stack history --format json {}", self.sender.stack);
         self.until(|player| {
             let history = player.sender.entrances.ask(&words)?;

@@ -38,7 +38,7 @@ pub(crate) fn of_a_daemon(turn: &Turn) -> Outcome {
     };
     // A host that is cut off in one direction may come and go, so only a daemon that has ended must stay in the list.
     let is_silent = ["Down", "Disconnected"].contains(&text(node, "Status"));
-    if is_silent && !turn.host.is_up() && world.knows("status")? {
+    if is_silent && !turn.host.is_up() {
         (world.patience).until(|| problems::include(world, ("node_down", &turn.host.name), true))?;
     }
     let said = world.attempt(manager, "rswarm doctor --data-dir $DATA")?.out;

@@ -69,14 +69,10 @@ fn lacks_quorum(world: &World, manager: &Host) -> bool {
     is_well && 2 * all.iter().filter(|host| host.is_up()).count() <= all.len()
 }
 
-/// Checks a round after the cluster has come to rest, unless the program has no list of problems.
+/// Checks a round after the cluster has come to rest.
 pub(crate) fn after(round: &Round) -> Vec<Outcome> {
     let world = round.world;
     let calls = std::mem::take(&mut *world.alarms.calls.lock());
-    match world.knows("status") {
-        Ok(true) => {}
-        other => return vec![other.map(drop)],
-    }
     let stretch = world.patience.stretch_since(round.began);
     let mut outcomes = vec![show_a_lost_quorum(&calls, UNAWARE_MAX * stretch)];
     for service in world.services() {
@@ -187,9 +183,6 @@ fn have_a_cause(problems: &[Value], well: &[&str], excused: &[&str], unrepaired:
 
 /// Waits until the list shows that the packets of containers do not reach a host. Either end of the cut may be its subject.
 pub(crate) fn show_a_cut(world: &World, host: &Host) -> Outcome {
-    if !world.knows("status")? {
-        return Ok(());
-    }
     world.patience.until(|| {
         let problems = listed_by(&world.cluster, world.manager())?;
         if problems.iter().any(|problem| key_of(problem).0 == "node_cut_off") {

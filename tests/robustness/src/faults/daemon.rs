@@ -41,7 +41,6 @@ pub(crate) const FAULTS: &[Action] = &[
         harm: Harm::Host,
         lasts: &[150],
         is_solitary: true,
-        needs: "volume restore --group",
         run: hang,
         ..DAEMON
     },

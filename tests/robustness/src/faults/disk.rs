@@ -33,7 +33,6 @@ pub(crate) const FAULTS: &[Action] = &[
         place: Place::Node,
         harm: Harm::Host,
         lasts: &[2, 8, 25],
-        needs: "volume restore --group",
         run: close,
         ..Action::USUAL
     },

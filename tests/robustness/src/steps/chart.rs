@@ -68,8 +68,7 @@ fn up(turn: &Turn) -> Outcome {
 
 /// The command prints the password that the database has.
 fn passwords(turn: &Turn) -> Outcome {
-    // Older releases lack the command.
-    let values = turn.attempt("! rswarm stack values --help >/dev/null 2>&1 || rswarm stack values wiki")?;
+    let values = turn.attempt("rswarm stack values wiki")?;
     turn.expect_code(&values, 0, WIKI);
     let output = turn.attempt("rswarm stack passwords wiki db.password")?;
     turn.expect_code(&output, 0, WIKI);

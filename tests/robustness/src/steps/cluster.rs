@@ -224,7 +224,6 @@ fn objects(turn: &Turn) -> Outcome {
 
 /// Gives each host the program under test, one by one, and raises the level.
 fn upgrade(turn: &Turn) -> Outcome {
-    turn.world.expected.lock().was_upgraded = true;
     let (world, programs) = (turn.world, &turn.world.cluster.programs);
     let missing = || Check::TheTestWorks.broken("programs", "the test", "the previous release is missing");
     let (old, new) = (

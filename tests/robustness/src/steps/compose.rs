@@ -16,7 +16,6 @@ const STORE_PORT: u16 = 8006;
 
 const ANYWHERE: Action = Action {
     place: Place::Manager,
-    needs: "compose",
     ..PROJECT
 };
 
@@ -44,7 +43,6 @@ pub(crate) const STEPS: &[Action] = &[
     Action {
         name: "compose-scale",
         place: Place::First,
-        needs: "compose scale",
         commands: &["compose scale"],
         run: scale,
         ..ANYWHERE
@@ -52,7 +50,6 @@ pub(crate) const STEPS: &[Action] = &[
     Action {
         name: "compose-observe",
         variants: &["wait", "attach"],
-        needs: "compose wait",
         commands: &[
             "compose wait",
             "compose attach",
@@ -65,35 +62,29 @@ pub(crate) const STEPS: &[Action] = &[
     Action {
         name: "compose-foreground",
         place: Place::First,
-        needs: "up --foreground",
         run: foreground,
         ..ANYWHERE
     },
     Action {
         name: "compose-connect",
-        // Both came with the same release.
-        needs: "up --foreground",
         commands: &["network connect", "network disconnect"],
         run: connect,
         ..ANYWHERE
     },
     Action {
         name: "compose-down-service",
-        needs: "down --dry-run",
         run: |turn| down_service(turn, ""),
         ..ANYWHERE
     },
     Action {
         name: "compose-timeout",
         variants: &["stop", "restart", "down"],
-        needs: "down --dry-run",
         run: with_timeout,
         ..ANYWHERE
     },
     Action {
         name: "compose-read-volume",
         harm: Harm::None,
-        needs: "run --start-empty",
         run: read_volume,
         ..ANYWHERE
     },
@@ -301,7 +292,6 @@ fn write(turn: &Turn) -> Outcome {
 fn read(turn: &Turn) -> Outcome {
     // The words of a command, a text, and the number of lines that have it.
     for (words, text, count) in [
-        // Older releases print the names of tasks.
         ("ps front | grep '^notes[-_]front'", "front", 2),
         ("top front", "serve notes_front", 2),
         ("logs store | tail -n 1", "listening", 1),

@@ -18,25 +18,15 @@ const UPDATE: &str = "swarm update --floating-address";
 /// The last number of the broadcast address of the hosts. Only the nodes can tell that, so the managers admit it.
 const RESERVED: u8 = 255;
 
-fn is_known(world: &World) -> Outcome<bool> {
-    world.knows(&format!("{UPDATE} none"))
-}
-
 /// Gives a new cluster its address, so that every fault meets one.
 pub(crate) fn set_up(world: &World) -> Outcome {
-    if is_known(world)? {
-        let [address, _] = addresses(world);
-        world.insist(world.manager(), &format!("rswarm {UPDATE} {address}"))?;
-        world.expected.lock().floating = Some(address);
-    }
+    let [address, _] = addresses(world);
+    world.insist(world.manager(), &format!("rswarm {UPDATE} {address}"))?;
+    world.expected.lock().floating = Some(address);
     Ok(())
 }
 
 fn change(turn: &Turn) -> Outcome {
-    if !is_known(turn.world)? {
-        turn.skip();
-        return Ok(());
-    }
     let old = turn.world.expected.lock().floating;
     let new = match turn.variant {
         "other" => addresses(turn.world)

@@ -43,13 +43,11 @@ pub(crate) const STEPS: &[Action] = &[
         name: "follow-unset-variable",
         variants: &["variable"],
         harm: Harm::None,
-        needs: "stack follow --env-rm NAME",
         run: bad_commit,
         ..FOLLOW
     },
     Action {
         name: "follow-change",
-        needs: "stack follow --env-rm NAME",
         run: change,
         ..FOLLOW
     },
@@ -78,7 +76,6 @@ pub(crate) const STEPS: &[Action] = &[
         name: "follow-transient",
         variants: &["deleted", "purged", "expired", "built"],
         harm: Harm::None,
-        needs: "stack unfollow --purge",
         run: transient,
         ..FOLLOW
     },

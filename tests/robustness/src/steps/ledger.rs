@@ -133,10 +133,6 @@ fn move_in_vain(turn: &Turn, line: &str, mistake: &str) -> Outcome {
 
 fn verify(turn: &Turn) -> Outcome {
     let line = format!("rswarm volume verify {VOLUME}");
-    if !turn.world.knows("volume verify")? {
-        turn.skip();
-        return Ok(());
-    }
     match turn.variant {
         "cancel" => turn.attempt(&format!("{line} -d && {line} --cancel")).map(drop),
         "backup" | "damaged-backup" => verify_backup(turn, &line),
@@ -210,20 +206,18 @@ pub(crate) fn back_up(turn: &Turn) -> Outcome {
     Ok(())
 }
 
-/// Returns a space and an option that must not change the result, if the event is on this host and the program has the option.
+/// Returns a space and an option that must not change the result, if the event is on this host.
 /// The host decides, because a new variant would change the schedules of the seeds.
-fn needless_option(turn: &Turn, host: u8, command: &str, option: &str) -> Outcome<String> {
-    let is_used = turn.host.number == host && turn.world.knows(&format!("{command} {option}"))?;
-    Ok(if is_used {
+fn needless_option(turn: &Turn, host: u8, option: &str) -> String {
+    if turn.host.number == host {
         format!(" {option}")
     } else {
         String::new()
-    })
+    }
 }
 
 fn restore(turn: &Turn) -> Outcome {
-    let option = needless_option(turn, 2, "volume restore", "--keep-secrets")?
-        + &needless_option(turn, 3, "volume restore", "--group")?;
+    let option = needless_option(turn, 2, "--keep-secrets") + &needless_option(turn, 3, "--group");
     let (id, began) = (format!("before{}", turn.world.fresh()), Instant::now());
     if turn
         .attempt(&format!("rswarm volume snapshot {VOLUME} {id}"))?
@@ -257,7 +251,7 @@ fn redeploy(turn: &Turn) -> Outcome {
                 Err(Check::ItTellsTheTruth.broken("backups-end-silently", "bank_db", last_words(&output)));
         }
     }
-    let option = needless_option(turn, 2, "stack deploy", "--start-empty")?;
+    let option = needless_option(turn, 2, "--start-empty");
     turn.deploy_again_with(Workload::Ledger, &option)?;
     outcome
 }
@@ -305,7 +299,7 @@ fn own_disk(turn: &Turn) -> Outcome {
         &format!("cp -a {folder}/. {disk} && rm -rf {folder}/* && mount --bind {disk} {folder}"),
     )?;
     turn.deploy_again(Workload::Ledger)?;
-    if turn.variant == "full" && world.knows("volume restore --group")? {
+    if turn.variant == "full" {
         world.attempt(home, &format!("cat /dev/zero >{disk}/filler"))?;
         let listed = (world.patience)
             .until(|| crate::checks::problems::include(world, ("disk_short", &home.name), true));
@@ -354,20 +348,15 @@ fn drill(turn: &Turn) -> Outcome {
                 last_words(&output),
             ));
         }
-        if world.knows("swarm update --successor")? {
-            // The spare host is in the subnet of the cluster, and would take its address during a failover.
-            let release = "swarm update --floating-address none";
-            if world.knows(release)? {
-                world.insist(spare, &format!("rswarm {release}"))?;
-            }
-            world.insist(spare, "rswarm swarm update --successor")?;
-            // An ID is a time in seconds, and no two lives may get the same one.
-            let line = format!("{backup} && sleep 1 && {backup} && sleep 1");
-            if is_restored {
-                world.insist(spare, &line)?;
-            } else {
-                world.attempt(spare, &line)?;
-            }
+        // The spare host is in the subnet of the cluster, and would take its address during a failover.
+        world.insist(spare, "rswarm swarm update --floating-address none")?;
+        world.insist(spare, "rswarm swarm update --successor")?;
+        // An ID is a time in seconds, and no two lives may get the same one.
+        let line = format!("{backup} && sleep 1 && {backup} && sleep 1");
+        if is_restored {
+            world.insist(spare, &line)?;
+        } else {
+            world.attempt(spare, &line)?;
         }
         Ok(())
     };

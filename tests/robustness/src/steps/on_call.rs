@@ -11,7 +11,6 @@ pub(crate) const STEPS: &[Action] = &[
     Action {
         name: "notify",
         variants: &["problems", "deploys", "test", "teams", "silence"],
-        needs: "notify",
         commands: &[
             "notify create",
             "notify ls",
@@ -26,21 +25,18 @@ pub(crate) const STEPS: &[Action] = &[
     },
     Action {
         name: "crash-loop",
-        needs: "status",
         commands: &["status"],
         run: crash_loop,
         ..Action::USUAL
     },
     Action {
         name: "search-logs",
-        needs: "service logs --grep x",
         commands: &["service logs"],
         run: search_logs,
         ..Action::USUAL
     },
     Action {
         name: "stack-logs",
-        needs: "stack logs",
         commands: &["stack logs"],
         run: stack_logs,
         ..Action::USUAL
@@ -61,9 +57,8 @@ fn notify(turn: &Turn) -> Outcome {
     turn.insist("rswarm notify ls && rswarm notify inspect pager")?;
     let format = match turn.variant {
         "test" => "",
-        "silence" if world.knows("notify silence")? => return silence(turn),
-        // The format has come with that option.
-        "teams" if world.knows("volume restore --group")? => " --format teams",
+        "silence" => return silence(turn),
+        "teams" => " --format teams",
         _ => return Ok(()),
     };
     // A stack without services has no problems, so the webhook gets each problem from one receiver.
@@ -86,13 +81,7 @@ fn silence(turn: &Turn) -> Outcome {
     // Cards are recorded apart from the messages of the lasting receiver, whose beginnings must not come twice.
     let line =
         format!("rswarm notify create --replace --format teams --remind 10s {receiver} http://{WEBHOOK}/");
-    let has_level = turn.wait_until(|| match world.attempt(turn.desk(), &line)? {
-        output if output.ok() || output.all().contains("E_LEVEL") => Ok(output.ok()),
-        output => Err(Check::ItHeals.broken("command-fails", "notify", last_words(&output))),
-    })?;
-    if !has_level {
-        return Ok(());
-    }
+    turn.insist(&line)?;
     turn.insist(&format!("rswarm notify silence --for 2h {quiet}"))?;
     for name in [&quiet, &loud] {
         create(turn, name, "--constraint node.labels.zone==none", "count 1")?;
@@ -151,11 +140,13 @@ fn crash_loop(turn: &Turn) -> Outcome {
             (world.patience).until_later(messages::DELAY_MAX, || messages::include(world, key))
         });
     let repair = format!("-d --env-add MOOD=well {name}");
-    // No task of this service serves anyone. Below level 8 the option is refused, so the plain command follows.
-    if turn.host.number == 2 && matches!(world.knows("service update --ignore-budget"), Ok(true)) {
-        turn.attempt(&format!("rswarm service update --ignore-budget {repair}"))?;
-    }
-    turn.insist(&format!("rswarm service update {repair}"))?;
+    // No task of this service serves anyone.
+    let option = if turn.host.number == 2 {
+        " --ignore-budget"
+    } else {
+        ""
+    };
+    turn.insist(&format!("rswarm service update{option} {repair}"))?;
     reported?;
     turn.wait_until(|| problems::include(world, key, false))
 }

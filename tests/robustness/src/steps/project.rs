@@ -12,10 +12,9 @@ pub(super) const PROJECT: Action = Action {
     ..Action::USUAL
 };
 
-/// A step outside the folder of the project. A release without origins would lose data in it.
+/// A step outside the folder of the project.
 const ELSEWHERE: Action = Action {
     place: Place::Manager,
-    needs: "up --change-origin",
     ..PROJECT
 };
 

@@ -20,7 +20,6 @@ const ACCEPT_EVERY: Duration = Duration::from_millis(10);
 
 pub(crate) const STEPS: &[Action] = &[Action {
     name: "stack-login",
-    needs: "login --stack any",
     commands: &["login"],
     run: with_registry,
     ..Action::USUAL
@@ -76,10 +75,6 @@ fn log_in(turn: &Turn, registry: SocketAddr) -> Outcome {
         let output = turn.attempt(&format!(
             "echo {password} | rswarm login --stack {stack} -u u --password-stdin {registry}"
         ))?;
-        if output.all().contains("E_LEVEL") {
-            turn.skip();
-            return Ok(());
-        }
         turn.expect_code(&output, i32::from(!is_right), "login");
         if stored.is_empty() && !output.ok() {
             break;

@@ -36,11 +36,6 @@ const ROLLOUT: &str = "deploy: {update_config: {order: start-first, monitor: 1s}
 const SECRETS: &str =
     r#"{users: {file: "$LAN/users"}, pem: {file: "$LAN/task.pem"}, crt: {file: "$LAN/task.crt"}}"#;
 
-/// A release has all of these features or none.
-pub(super) fn has_features(turn: &Turn) -> Outcome<bool> {
-    turn.world.knows("stack deploy --take-routes")
-}
-
 fn walk(turn: &Turn, name: &str) -> Outcome {
     let world = turn.world;
     let Some(&(feature, stages)) = FEATURES.iter().find(|(feature, _)| *feature == name) else {
@@ -50,10 +45,6 @@ fn walk(turn: &Turn, name: &str) -> Outcome {
             format!("routes have no feature {name}"),
         ));
     };
-    if !has_features(turn)? {
-        turn.skip();
-        return Ok(());
-    }
     turn.insist(MAKE_SECRETS)?;
     for stage in stages {
         world.expected.lock().routes.insert(feature, &[]);

@@ -28,7 +28,6 @@ pub(crate) const STEPS: &[Action] = &[
         name: "tenant-quota",
         variants: &["wide", "tight"],
         harm: Harm::Rollout,
-        needs: "policy quota",
         commands: &["policy quota"],
         run: quota,
         ..TENANT
@@ -36,7 +35,6 @@ pub(crate) const STEPS: &[Action] = &[
     Action {
         name: "tenant-rotate",
         variants: &["at-once", "overlap"],
-        needs: "token rotate",
         commands: &["token rotate"],
         run: rotate,
         ..TENANT
@@ -45,7 +43,6 @@ pub(crate) const STEPS: &[Action] = &[
         name: "tenant-userns",
         harm: Harm::Rollout,
         is_solitary: true,
-        needs: "policy require",
         commands: &["policy require"],
         run: require_own_users,
         ..TENANT
@@ -54,7 +51,6 @@ pub(crate) const STEPS: &[Action] = &[
         name: "tenant-roles",
         harm: Harm::Rollout,
         is_solitary: true,
-        needs: "volume restore --group",
         run: change_roles,
         ..TENANT
     },
@@ -72,13 +68,6 @@ fn deploy(turn: &Turn) -> Outcome {
 /// The new secret works, and the old one only with an overlap.
 fn rotate(turn: &Turn) -> Outcome {
     let (world, keeps_old) = (turn.world, turn.variant == "overlap");
-    // The refusal of a lower level comes before that of the name.
-    let answer =
-        turn.insist("rswarm token rotate no-one 2>&1 | grep -e E_LEVEL -e 'token no-one not found'")?;
-    if answer.out.contains("E_LEVEL") {
-        turn.skip();
-        return Ok(());
-    }
     let option = if keeps_old { "--keep-old 1h" } else { "" };
     turn.insist("cp $LAN/token $LAN/token.old")?;
     turn.insist(&format!(
@@ -111,8 +100,8 @@ fn change_roles(turn: &Turn) -> Outcome {
                 .filter(|server| server.service == "shop_web"),
         )
     };
-    // The service of an earlier release has a constraint, and a second event may be the loss of the leader.
-    if turn.world.expected.lock().was_upgraded || turn.round.troubles() > 0 {
+    // A second event may be the loss of the leader.
+    if turn.round.troubles() > 0 {
         turn.skip();
         return Ok(());
     }

@@ -107,7 +107,7 @@ fn live(turn: &Turn) -> Outcome {
         lose_and_adopt(world, &name)?;
     }
     insist(format!("rswarm service rm {name}"))?;
-    if turn.variant == "owner" && world.has(Workload::Tenant) && world.knows("volume update --owner none")? {
+    if turn.variant == "owner" && world.has(Workload::Tenant) {
         let inspect = format!("{WITH_TOKEN} rswarm volume inspect --cluster {name}");
         insist(format!(
             "rswarm volume update --owner stack:shop {name} && {inspect}"

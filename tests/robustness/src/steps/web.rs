@@ -1,10 +1,10 @@
 //! Steps on the services behind routes: updates through every client, rollbacks, and versions that must not get through.
 
-use super::routes::{has_features, under_load};
+use super::routes::under_load;
 use crate::action::{Action, Harm, Turn};
 use crate::checks::rest;
 use crate::cluster::last_words;
-use crate::programs::{OLDEST, PREVIOUS};
+use crate::programs::PREVIOUS;
 use crate::violation::{Check, Outcome};
 use crate::workloads::{IMAGE, Workload};
 use crate::world::{REPLICAS, VERSION, deployed};
@@ -18,7 +18,7 @@ const WEB: Action = Action {
 pub(crate) const STEPS: &[Action] = &[
     Action {
         name: "web-update",
-        variants: &["rswarm", "docker", PREVIOUS, OLDEST],
+        variants: &["rswarm", "docker", PREVIOUS],
         commands: &["service update"],
         run: update,
         ..WEB
@@ -46,7 +46,6 @@ pub(crate) const STEPS: &[Action] = &[
     },
     Action {
         name: "web-restart",
-        needs: "service restart",
         commands: &["service restart"],
         run: restart,
         ..WEB
@@ -129,18 +128,12 @@ fn deploy(turn: &Turn) -> Outcome {
 
 /// New content is a new version, which the service has when the command succeeds.
 fn replace(turn: &Turn) -> Outcome {
-    if !turn.world.knows("secret replace")? {
-        turn.skip();
-        return Ok(());
-    }
     turn.deploy_again(Workload::Web)?;
     let (kind, content) = (turn.variant, turn.world.fresh());
     let inspect = format!("rswarm {kind} inspect --format '{{{{.ID}}}}' site_key");
     let old = turn.insist(&inspect)?.out;
     let output = turn.attempt(&format!("printf {content} | rswarm {kind} replace -q site_key -"))?;
-    if !output.all().contains("E_LEVEL") {
-        turn.expect_code(&output, 0, "site_web");
-    }
+    turn.expect_code(&output, 0, "site_web");
     if output.ok() {
         let new = turn.insist(&inspect)?.out;
         let spec = turn
@@ -165,9 +158,7 @@ fn restart(turn: &Turn) -> Outcome {
     let mut before = turn.world.cluster.servers();
     before.retain(|server| server.service == "site_web");
     let output = turn.attempt("rswarm service restart -q site_web")?;
-    if !output.all().contains("E_LEVEL") {
-        turn.expect_code(&output, 0, "site_web");
-    }
+    turn.expect_code(&output, 0, "site_web");
     if !output.ok() || turn.round.troubles() > 0 {
         return Ok(());
     }
@@ -217,10 +208,6 @@ fn roll_back(turn: &Turn) -> Outcome {
 /// The last good version returns: by itself after an atomic deploy that fails in one service, or on request after a scaling.
 fn go_back(turn: &Turn) -> Outcome {
     let world = turn.world;
-    if !world.knows("stack deploy --atomic")? {
-        turn.skip();
-        return Ok(());
-    }
     turn.deploy_again(Workload::Web)?;
     let version = world.fresh();
     let deploy = Workload::Web.deploy(&version);
@@ -236,9 +223,7 @@ fn go_back(turn: &Turn) -> Outcome {
         ("rswarm stack rollback -q --to good site".to_owned(), 0)
     };
     let output = turn.attempt(&line)?;
-    if !output.all().contains("E_LEVEL") {
-        turn.expect_code(&output, code, "site_web");
-    }
+    turn.expect_code(&output, code, "site_web");
     // The expected version is still the good one.
     if output.code == Some(code) && turn.round.troubles() == 0 {
         world.expected.lock().unrepaired.remove(&Workload::Web);
@@ -271,13 +256,7 @@ fn mistake(turn: &Turn) -> Outcome {
             } else {
                 "task_tls"
             };
-            // Up to 0.6.0, such a change fails without a rollout.
-            let code = if turn.world.knows("volume restore --group")? {
-                2
-            } else {
-                1
-            };
-            return wrong_route(turn, &format!("{field} --update-deadline 10s"), code);
+            return wrong_route(turn, &format!("{field} --update-deadline 10s"), 2);
         }
         "protocol-in-rollout" => {
             return wrong_route(turn, "protocol=http2 --force --update-failure-action pause", 4);
@@ -301,10 +280,6 @@ fn mistake(turn: &Turn) -> Outcome {
 /// A route that does not fit its tasks fails with this exit code, its correction succeeds, and visitors notice neither.
 fn wrong_route(turn: &Turn, change: &str, code: i32) -> Outcome {
     const UPDATE: &str = "rswarm service update -q --route-add web.test,tls=off";
-    if !has_features(turn)? {
-        turn.skip();
-        return Ok(());
-    }
     // An earlier step may have left a rollout unfinished.
     turn.deploy_again(Workload::Web)?;
     let checked = under_load(turn, "web.test", || {
