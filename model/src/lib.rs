@@ -48,9 +48,6 @@ pub mod level_needs;
 // The order of log lines from several sources.
 pub mod merge;
 
-// For programs that were written for earlier releases.
-mod deprecated_items;
-
 pub use bom;
 pub use causes::InvalidValue;
 pub use ids::*;

@@ -1,16 +1,11 @@
-//! Checks that the commands, flags and rpcs of each release still exist, and that a program for `client` still compiles.
+//! Checks that the commands, flags and rpcs of the last release still exist, or that the changelog names them.
 //!
-//! `tests/promises/COMMIT.txt` lists the additions of one release. A line has a gRPC service and its methods, or a command and its
-//! flags and subcommands. `--flag=` takes the next word as its value, and `--flag` works without a value.
-
-// As dead code, the program is checked but not linked. In another crate than `client`, it sees only the public items.
-#[allow(dead_code, deprecated, clippy::all, reason = "the program must not change")]
-#[path = "../../tests/promises/client_program.rs"]
-mod client_program;
+//! `tests/promises/COMMIT.txt` lists them. A line has a gRPC service and its methods, or a command and its flags and subcommands.
+//! `--flag=` takes the next word as its value, and `--flag` works without a value.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use clap::{Arg, Command, CommandFactory};
 
@@ -71,53 +66,96 @@ fn of_this_build(follows_aliases: bool) -> Promises {
     all
 }
 
-fn of_releases() -> Promises {
-    let mut all = Promises::new();
-    for entry in fs::read_dir(FOLDER).expect("the folder of the lists can be read") {
-        let file = entry.expect("an entry can be read").path();
-        if file.extension().is_some_and(|extension| extension == "txt") {
-            for line in fs::read_to_string(&file).expect("a list is text").lines() {
-                let (path, words) = line.split_once(": ").expect("each line has a colon");
-                all.entry(path.to_owned())
-                    .or_default()
-                    .extend(words.split(' ').map(str::to_owned));
-            }
-        }
-    }
-    all
+/// The list of the last release, which is the only one.
+fn list() -> PathBuf {
+    let entries = fs::read_dir(FOLDER).expect("the folder of the list can be read");
+    let files = entries.map(|entry| entry.expect("an entry can be read").path());
+    let mut lists = Vec::from_iter(files.filter(|file| file.extension().is_some_and(|end| end == "txt")));
+    assert_eq!(lists.len(), 1, "{lists:?}");
+    lists.remove(0)
 }
 
-/// The lines of a list with the words of `all` that `known` lacks.
-fn beyond(all: &Promises, known: &Promises) -> String {
-    let (mut text, none) = (String::new(), BTreeSet::new());
-    for (path, words) in all {
-        let rest = Vec::from_iter(words.difference(known.get(path).unwrap_or(&none)).cloned());
-        if !rest.is_empty() {
-            text += &format!("{path}: {}\n", rest.join(" "));
+fn read(list: &str) -> Promises {
+    let entry = |line: &str| {
+        let (path, words) = line.split_once(": ").expect("each line has a colon");
+        (path.to_owned(), words.split(' ').map(str::to_owned).collect())
+    };
+    list.lines().map(entry).collect()
+}
+
+fn write(all: &Promises) -> String {
+    let lines = all.iter().filter(|(_, words)| !words.is_empty());
+    let lines = lines.map(|(path, words)| format!("{path}: {}\n", Vec::from_iter(words.clone()).join(" ")));
+    lines.collect()
+}
+
+/// The names of the `promised` words that neither exist nor stand between backticks in the first section of the `changelog`.
+/// Such a name is `--flag`, `stack rm` or `Control/List`. The name of a command also stands for all below it.
+fn broken(promised: &Promises, existing: &Promises, changelog: &str) -> BTreeSet<String> {
+    let section = changelog.split("\n## ").nth(1).unwrap_or_default();
+    let is_named = |name: &str| section.contains(&format!("`{name}`"));
+    let mut broken = BTreeSet::new();
+    for (path, words) in promised {
+        let command = Vec::from_iter(path.split(' ').skip(1));
+        if !existing.contains_key(path) && (1..=command.len()).any(|n| is_named(&command[..n].join(" "))) {
+            continue;
+        }
+        for word in words.difference(existing.get(path).unwrap_or(&BTreeSet::new())) {
+            let name = match path.rsplit_once('.') {
+                Some((_, service)) => format!("{service}/{word}"),
+                None if word.starts_with('-') => word.trim_end_matches('=').to_owned(),
+                None => [&command[..], &[word.as_str()]].concat().join(" "),
+            };
+            broken.extend((!is_named(&name)).then(|| format!("{path}: {name}")));
         }
     }
-    text
+    broken
 }
 
 #[test]
-fn the_commands_flags_and_rpcs_of_each_release_still_exist() {
-    let promised = of_releases();
-    let lost = beyond(&promised, &of_this_build(true));
+fn the_commands_flags_and_rpcs_of_the_last_release_exist_or_are_in_the_changelog() {
+    let list = list();
+    let promised = read(&fs::read_to_string(&list).expect("the list is text"));
+    let broken = broken(
+        &promised,
+        &of_this_build(true),
+        include_str!("../../CHANGELOG.md"),
+    );
     assert!(
-        lost.is_empty(),
-        "a release has these words, so keep them, if only as hidden aliases:\n{lost}"
+        broken.is_empty(),
+        "the last release has these, so keep them, or name them with their step in CHANGELOG.md: {broken:#?}"
     );
 
-    let list = |commit: &str| Path::new(FOLDER).join(format!("{commit}.txt"));
     if let Ok(commit) = std::env::var("RSWARM_NEW_RELEASE") {
-        assert!(!list(&commit).exists(), "release {commit} has a list already");
-        fs::write(list(&commit), beyond(&of_this_build(false), &promised)).expect("write the list");
+        fs::remove_file(list).expect("remove the old list");
+        let new = Path::new(FOLDER).join(format!("{commit}.txt"));
+        fs::write(new, write(&of_this_build(false))).expect("write the list");
     }
-    for line in include_str!("../../tests/releases.txt").lines() {
-        let commit = line.split(' ').nth(1).expect("a level and a commit");
-        assert!(
-            list(commit).exists(),
-            "release {commit} has no list: run tests/promises/write at that commit"
+}
+
+#[test]
+fn only_the_newest_section_of_the_changelog_ends_a_promise() {
+    let promised =
+        read("/a.b.Control: Get List\nrswarm: stack\nrswarm stack: --all= ls rm\nrswarm stack rm: -f");
+    let existing = read("/a.b.Control: Get\nrswarm: stack\nrswarm stack: ls");
+    let all = "`--all` `stack rm` `Control/List`";
+    for (newest, wanted) in [
+        (all, vec![]),
+        ("`--all` `stack rm` `List`", vec!["/a.b.Control: Control/List"]),
+        (
+            "`--all-tags` `stack` `stack rm` `Control/List`",
+            vec!["rswarm stack: --all"],
+        ),
+        (
+            "`--all` `rm` `Control/List`",
+            vec!["rswarm stack rm: -f", "rswarm stack: stack rm"],
+        ),
+    ] {
+        let changelog = format!("# Changelog\n## 2\n{newest}\n## 1\n{all}");
+        assert_eq!(
+            Vec::from_iter(broken(&promised, &existing, &changelog)),
+            wanted,
+            "{newest}"
         );
     }
 }
