@@ -249,8 +249,6 @@ pub struct Peer {
     pub key: Option<TunnelKey>,
     /// Whether the kernel of the node answers probes that other nodes send over the data plane.
     pub answers: bool,
-    /// Whether its version answers them also on a path of less than 1,280 bytes.
-    pub answers_narrow: bool,
     /// UDP port at which the node receives the packets of plain networks; absent: the default one. All nodes have the same.
     pub data_path_port: Option<u16>,
 }

@@ -43,7 +43,6 @@ pub mod host_routes;
 pub mod kept_logs;
 pub mod network;
 pub mod network_access;
-pub mod older_proxy;
 pub mod outbox;
 pub mod peer_probes;
 pub mod routes;

@@ -48,7 +48,6 @@ fn peer(address: &str) -> Peer {
         address: address.to_owned(),
         key: None,
         answers: false,
-        answers_narrow: true,
         data_path_port: None,
     }
 }
@@ -147,7 +146,6 @@ fn tasks_on_other_hosts_are_reached_through_networks_and_published_ports() {
                 address,
                 key,
                 answers: node == NodeId(3),
-                answers_narrow: true,
                 data_path_port: None,
             },
         )

@@ -232,7 +232,6 @@ fn the_default_certificate_replaces_the_signed_one_and_a_subnet_of_balancers_spa
             address: format!("192.0.2.{number}:2377"),
             key: None,
             answers: true,
-            answers_narrow: true,
             data_path_port: None,
         };
         Arc::make_mut(&mut set.peers).insert(NodeId(number), peer);

@@ -18,16 +18,10 @@ pub(crate) const VOLUME_ANSWER_LIMIT: Duration = Duration::from_secs(10);
 pub(crate) struct ManagerSession {
     pub(crate) client: DispatcherClient<Channel>,
     pub(crate) session: String,
-    /// Whether the leader knows the call `FindVolumes`. The error of an older one could not be told from a refusal.
-    pub(crate) finds_volumes: bool,
 }
 
 impl ManagerSession {
     async fn find_volumes(mut self, names: Vec<String>) -> Result<w::FindVolumesReply, Status> {
-        // Volumes must work during an upgrade.
-        if !self.finds_volumes {
-            return Ok(w::FindVolumesReply::default());
-        }
         let request = w::FindVolumesRequest {
             session: self.session,
             names,
@@ -123,19 +117,16 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn only_an_older_leader_counts_as_one_that_knows_no_volume() {
+    async fn a_refusal_of_the_leader_is_no_empty_list_of_volumes() {
         let incoming = TcpIncoming::bind(([127, 0, 0, 1], 0).into()).unwrap();
         let leader = Channel::from_shared(format!("http://{}", incoming.local_addr().unwrap())).unwrap();
         let deny = |_| async { Ok::<_, Infallible>(Status::permission_denied("no").into_http::<Body>()) };
         tokio::spawn(proto::listener::server().serve_with_incoming(tower::service_fn(deny), incoming));
-        for (finds_volumes, error) in [(true, Some(Code::PermissionDenied)), (false, None)] {
-            let session = ManagerSession {
-                client: DispatcherClient::new(leader.connect_lazy()),
-                session: String::new(),
-                finds_volumes,
-            };
-            let found = session.find_volumes(vec!["data".into()]).await;
-            assert_eq!(found.err().map(|status| status.code()), error);
-        }
+        let session = ManagerSession {
+            client: DispatcherClient::new(leader.connect_lazy()),
+            session: String::new(),
+        };
+        let found = session.find_volumes(vec!["data".into()]).await;
+        assert_eq!(found.unwrap_err().code(), Code::PermissionDenied);
     }
 }

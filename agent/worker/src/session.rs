@@ -400,7 +400,6 @@ async fn serve(
     let session = ManagerSession {
         client,
         session: first.session.clone(),
-        finds_volumes: first.finds_volumes,
     };
     let _current = context.images.manager.begin(session.clone());
     let period_ns = first.heartbeat_ns;

@@ -9,8 +9,8 @@ use futures::StreamExt;
 use model::object::{Node, Object, Service, Task, Transient};
 use model::spec::{Companion, STACK_LABEL};
 use model::task_state::TaskState;
-use model::{Level, NodeId, TaskId};
-use proto::control::{Info, ListFollowsRequest};
+use model::{NodeId, TaskId};
+use proto::control::ListFollowsRequest;
 use proto::host::{Container, ContainerRequest};
 use proto::types::Kind;
 use tonic::Code;
@@ -55,7 +55,7 @@ pub(crate) struct ContainerChoice {
 }
 
 impl ContainerChoice {
-    /// Goes from a container to the chosen one of the same task. The name is part of the ID, so an older node finds nothing.
+    /// Goes from a container to the chosen one of the same task.
     pub(crate) async fn apply(&self, mut located: Located) -> Result<Located, Fail> {
         let Some(name) = &self.container_name else {
             return Ok(located);
@@ -208,12 +208,7 @@ pub(crate) async fn locate_in_projects(
     }
 }
 
-/// Whether a node can have no record of a stack that ends by itself: it is no manager, or its cluster lacks the level.
-fn knows_no_transients(info: &Info) -> bool {
-    !info.manager || (1..Level::TRANSIENT_STACKS.number()).contains(&info.level)
-}
-
-/// The stacks that end by themselves. A worker, a host without a cluster and an older manager know none.
+/// The stacks that end by themselves. A worker and a host without a cluster know none.
 pub(crate) async fn transients(client: &Client) -> Result<Vec<Transient>, Fail> {
     let status = match client.follows().list_follows(ListFollowsRequest::default()).await {
         Ok(reply) => {
@@ -226,7 +221,7 @@ pub(crate) async fn transients(client: &Client) -> Result<Vec<Transient>, Fail> 
         }
         Err(status) => status,
     };
-    if status.code() == Code::Unimplemented || knows_no_transients(&Box::pin(client.info()).await?) {
+    if !Box::pin(client.info()).await?.manager {
         return Ok(Vec::new());
     }
     Err(status.into())
@@ -549,23 +544,6 @@ mod tests {
                 (Err(error), Err(part)) => assert!(error.message.contains(part), "{}", error.message),
                 (result, wanted) => panic!("{:?} is not {wanted:?}", result.map_err(|e| e.message)),
             }
-        }
-    }
-
-    #[test]
-    fn the_refusal_of_a_manager_with_the_level_is_no_empty_list() {
-        for row @ (manager, level, wanted) in [
-            (false, 0, true),
-            (true, 7, true),
-            (true, 8, false),
-            (true, 0, false),
-        ] {
-            let info = Info {
-                manager,
-                level,
-                ..Info::default()
-            };
-            assert_eq!(knows_no_transients(&info), wanted, "{row:?}");
         }
     }
 }

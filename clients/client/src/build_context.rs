@@ -93,28 +93,23 @@ pub fn ignore_rules(
 
 /// Asks the daemon which files of a folder it does not have from an earlier build.
 ///
-/// Returns these files, and the name under which the daemon keeps the others. Without a list, all files must be sent.
+/// Returns these files, and the name under which the daemon keeps the others.
 async fn changed_files<E: CallError + From<StackError>>(
     client: &Client<E>,
     folder: &Path,
     rules: &IgnoreRules,
-) -> Result<(String, Option<Vec<ContextEntry>>), E> {
+) -> Result<(String, Vec<ContextEntry>), E> {
     let files = list(folder, rules);
     let files = files.map_err(|e| StackError::Refused(format!("read the build context: {e}")))?;
     let name = folder.canonicalize().unwrap_or_else(|_| folder.to_owned());
     let name = name.display().to_string();
     let lists = build_requests::file_lists(&name, files.iter().map(wire).collect());
     let compared = client.host().compare_context(tokio_stream::iter(lists)).await;
-    let reply = match compared {
-        Ok(reply) => reply.into_inner(),
-        // An older daemon cannot compare files and needs all of them.
-        Err(status) if status.code() == tonic::Code::Unimplemented => return Ok((String::new(), None)),
-        Err(status) => return Err(status.into()),
-    };
+    let reply = compared?.into_inner();
     let files = files.into_iter().enumerate();
     let wanted = files.filter(|(number, _)| build_requests::is_wanted(&reply, *number));
     let wanted = wanted.map(|(_, file)| file).collect();
-    Ok((reply.context, Some(wanted)))
+    Ok((reply.context, wanted))
 }
 
 fn wire(file: &ContextEntry) -> ContextFile {
@@ -137,7 +132,8 @@ pub async fn build<E: CallError + From<StackError>>(
 ) -> Result<String, E> {
     let mut wanted = None;
     if let ContextInput::Folder(folder, rules) = &source {
-        (options.context, wanted) = changed_files(client, folder, rules).await?;
+        let (context, files) = changed_files(client, folder, rules).await?;
+        (options.context, wanted) = (context, Some(files));
     }
     let (sender, receiver) = mpsc::channel(QUEUE);
     let first = Chunk {

@@ -7,9 +7,7 @@ use std::pin::Pin;
 use std::sync::{Arc, Once};
 use std::task::{Context, Poll};
 
-use model::level_needs::{self, LevelNeed};
 use model::object::{Cluster, Network, Node, Object, Service, Task};
-use model::spec::ServiceSpec;
 use model::{Level, NodeId};
 use proto::authz::User;
 use proto::channel::ConnectError;
@@ -115,21 +113,6 @@ fn unsent(error: impl std::error::Error + Send + Sync + 'static) -> Status {
     status
 }
 
-/// The error of a denied call that only builds of the level `needed` know, if its cause is an older daemon.
-fn too_new(info: &Info, needed: Level) -> Option<Status> {
-    let older = if info.level_known < needed.number() {
-        format!("rswarm {} on {}", info.engine_version, info.hostname)
-    } else if (1..Level::ACCESS.number()).contains(&info.level) {
-        // Such a cluster has no roles, so the leader or the named host has refused a call that it does not know.
-        "the rswarm of the node that must answer".to_owned()
-    } else {
-        return None;
-    };
-    Some(Status::unimplemented(format!(
-        "E_LEVEL: this command needs feature level {needed}, and {older} is older: upgrade the hosts with rswarm swarm upgrade"
-    )))
-}
-
 /// Carries calls to the daemon. All clients use this one type, because the code of each call is compiled once for each such type.
 #[derive(Clone)]
 pub struct Transport {
@@ -142,25 +125,7 @@ pub struct Transport {
 }
 
 impl Transport {
-    /// Makes a call. A daemon of level 4 or 5 answers PERMISSION_DENIED to a call that it does not know, which becomes UNIMPLEMENTED here.
-    async fn send(self, request: Request<Body>) -> Result<Response<Body>, BoxError> {
-        if matches!(*self.route, Route::Inside(..)) {
-            return self.carry(request).await;
-        }
-        let needed = release::first_level_of(request.uri().path());
-        let response = self.carry(request).await?;
-        let code = response.headers().get("grpc-status");
-        let is_denied = code.is_some_and(|code| Code::from_bytes(code.as_bytes()) == Code::PermissionDenied);
-        let Some(needed) = needed.filter(|_| is_denied) else {
-            return Ok(response);
-        };
-        let mut control = ControlClient::new(Self { node: None, ..self });
-        let info = control.get_info(GetInfoRequest {}).await.ok();
-        let too_new = info.and_then(|info| too_new(info.get_ref(), needed));
-        Ok(too_new.map_or(response, Status::into_http))
-    }
-
-    async fn carry(&self, mut request: Request<Body>) -> Result<Response<Body>, BoxError> {
+    async fn send(self, mut request: Request<Body>) -> Result<Response<Body>, BoxError> {
         (request.headers_mut()).insert(release::CLIENT_LEVEL, Level::OURS.number().into());
         if let Some(node) = &self.node {
             request.headers_mut().insert(proto::status::NODE, node.clone());
@@ -216,11 +181,11 @@ pub fn is_unreachable(status: &Status) -> bool {
         .is_some_and(|source| source.is::<ConnectError>() || source.is::<PortError>())
 }
 
-/// Whether an error is an answer: there is no such thing, or none for this level, release, node or user.
+/// Whether an error is an answer: there is no such thing, or none for this node or user.
 pub fn means_none(code: Code) -> bool {
     matches!(
         code,
-        Code::NotFound | Code::FailedPrecondition | Code::Unimplemented | Code::PermissionDenied
+        Code::NotFound | Code::FailedPrecondition | Code::PermissionDenied
     )
 }
 
@@ -613,55 +578,6 @@ impl<E: CallError> Client<E> {
             Object::Cluster(cluster) => Ok(cluster),
             _ => Err(other_kind().into()),
         }
-    }
-
-    /// Refuses settings of a service while a manager runs a release that would drop them without a word.
-    pub async fn check_managers_know(&self, spec: &ServiceSpec) -> Result<(), E> {
-        let needs = level_needs::of_service(spec);
-        let Some(LevelNeed { level, setting, .. }) = level_needs::beyond_first_release(needs) else {
-            return Ok(());
-        };
-        let managers = self.nodes(&["role=manager".into()]).await?;
-        let mut builds = managers.iter().map(|(node, _)| &node.description);
-        match builds.find(|build| build.level < level) {
-            Some(old) => Err(Status::invalid_argument(format!(
-                "E_LEVEL: the rswarm on {} does not know {setting} for services: upgrade all hosts, and raise the feature level with rswarm swarm update --level newest",
-                old.hostname
-            ))
-            .into()),
-            None => Ok(()),
-        }
-    }
-
-    /// Writes the jobs among `specs` as the leader accepts them, which may run an earlier release.
-    pub async fn write_jobs_for_leader(&self, specs: &mut [ServiceSpec]) {
-        if specs.iter().any(|spec| spec.mode.is_job())
-            && let Some(level) = self.leader_level().await
-        {
-            (specs.iter_mut()).for_each(|spec| spec.write_job_for(level));
-        }
-    }
-
-    /// The highest level that the release of the leader knows; absent if no leader is seen.
-    pub(crate) async fn leader_level(&self) -> Option<model::Level> {
-        // The write that follows meets the same error, and reports it.
-        let managers = self.nodes(&["role=manager".into()]).await.unwrap_or_default();
-        let mut managers = managers.into_iter();
-        let (leader, _) = managers.find(|(_, status)| status.as_ref().is_some_and(|s| s.leader))?;
-        Some(leader.description.level)
-    }
-
-    /// Whether the release of each manager knows this level. Any of them may be the next leader.
-    pub(crate) async fn all_managers_know(&self, level: model::Level) -> Result<bool, E> {
-        let managers = self.nodes(&["role=manager".into()]).await?;
-        Ok(managers.iter().all(|(node, _)| node.description.level >= level))
-    }
-
-    /// Returns the message for the creation or the update of a service.
-    pub async fn service_message(&self, spec: &ServiceSpec) -> spec::Spec {
-        let mut specs = [spec.clone()];
-        self.write_jobs_for_leader(&mut specs).await;
-        spec::Spec::Service((&specs[0]).into())
     }
 
     /// Returns one service.

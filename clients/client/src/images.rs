@@ -6,13 +6,11 @@ mod renewal;
 
 use std::time::Duration;
 
-use model::Level;
 use model::access::Role;
 use model::constraint::canonical;
 use model::spec::{ImageId, ImageRef, STACK_LABEL, SecretSpec, ServiceSpec};
 use proto::control::{CreateRequest, Spec, StoreRegistryLoginRequest, spec};
-use proto::host::{CheckLoginRequest, RegistryAuth, RegistryFailure, ResolveImageReply, ResolveImageRequest};
-use proto::types::Kind;
+use proto::host::{CheckLoginRequest, RegistryAuth, RegistryFailure, ResolveImageRequest};
 use serde_json::Value;
 use tonic::{Code, Status};
 
@@ -122,12 +120,7 @@ async fn ask<E: CallError>(
     request: ResolveImageRequest,
 ) -> Result<ResolvedImage, Status> {
     let mut image = request.reference.clone();
-    let reply = match client.host().resolve_image(request).await {
-        Ok(reply) => reply.into_inner(),
-        // An older daemon cannot resolve names.
-        Err(status) if status.code() == Code::Unimplemented => ResolveImageReply::default(),
-        Err(status) => return Err(status),
-    };
+    let reply = client.host().resolve_image(request).await?.into_inner();
     let digest = [&reply.digest, &reply.fallback_digest]
         .into_iter()
         .find(|digest| !digest.is_empty());
@@ -250,12 +243,7 @@ pub async fn share_login<E: CallError>(
     login: &RegistryAuth,
 ) -> Result<(), E> {
     let image = ImageRef::parse(image);
-    let level = client.info().await?.level;
-    let stack = service
-        .labels
-        .get(STACK_LABEL)
-        .filter(|_| level >= Level::ACCESS.number())
-        .cloned();
+    let stack = service.labels.get(STACK_LABEL).cloned();
     let name = match &stack {
         Some(stack) => {
             for container in service.task.containers_mut() {
@@ -299,11 +287,6 @@ pub async fn share_login<E: CallError>(
             status.message()
         );
         return Err(Status::failed_precondition(text).into());
-    }
-    // An older manager cannot replace it in one step.
-    if level < Level::REPLACED_FILES.number() {
-        client.remove(Kind::Secret, secret.name.clone(), false).await?;
-        return client.create(wanted()).await.map(drop);
     }
     let request = StoreRegistryLoginRequest {
         is_for_cluster: stack.is_none(),

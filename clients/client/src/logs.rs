@@ -78,20 +78,11 @@ impl Subject {
     }
 }
 
-/// The error for a line that lacks [`LogEntry::matched`]. `host` is a text such as `node h2`.
-pub fn cannot_search(host: &str) -> Status {
-    Status::failed_precondition(format!(
-        "E_LEVEL: cannot search the logs on {host}, because this host or the manager has an older rswarm: upgrade the hosts with rswarm swarm upgrade"
-    ))
-}
-
 /// An event of a log stream or of the cluster. Streams have numbers.
 enum Event {
     Opened(u64),
     /// The node is still reading old lines.
     Searching(u64),
-    /// The node has sent a line without applying the pattern.
-    Unfiltered(u64),
     /// A line, and the permit that limits the waiting lines of its node.
     Line(u64, LogEntry, OwnedSemaphorePermit),
     Ended(u64, Result<(), Status>),
@@ -261,10 +252,6 @@ impl<E: CallError> Follower<E> {
         match event {
             Event::Opened(stream) => self.plan.stream_opened(stream),
             Event::Searching(stream) => self.merge.expect_item(stream, self.now()),
-            Event::Unfiltered(stream) => {
-                let node = self.nodes.get(&stream).map(|node| self.plan.hostname(*node));
-                return Err(cannot_search(&format!("node {}", node.unwrap_or_default())).into());
-            }
             Event::Line(stream, entry, permit) => {
                 if let Some(node) = self.nodes.get(&stream)
                     && self.plan.accept_line(stream, &entry)
@@ -403,7 +390,6 @@ async fn read(
     stream: u64,
     events: &mpsc::Sender<Event>,
 ) -> Result<(), Status> {
-    let has_pattern = !request.grep.is_empty();
     let opened = tokio::time::timeout(OPEN_TIMEOUT, host.logs(request)).await;
     let silent = |_| Status::unavailable(format!("no answer within {} s", OPEN_TIMEOUT.as_secs()));
     let mut entries = opened.map_err(silent)??.into_inner();
@@ -416,8 +402,6 @@ async fn read(
             Event::Searching(stream)
         } else if !entry.absent.is_empty() {
             continue;
-        } else if has_pattern && !entry.matched {
-            Event::Unfiltered(stream)
         } else {
             Event::Line(stream, entry, permit)
         };

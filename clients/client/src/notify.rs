@@ -2,11 +2,10 @@
 
 use std::time::Duration;
 
+use model::InvalidValue;
 use model::notify::{Receiver, ReceiverFormat};
 use model::units::format_duration;
-use model::{InvalidValue, Level};
 use proto::control::{AddSilencesReply, AddSilencesRequest, CreateReceiverRequest};
-use tonic::Status;
 
 use crate::calls::{CallError, Client};
 
@@ -59,19 +58,12 @@ pub fn subscriptions(receiver: &Receiver) -> String {
 /// Creates a receiver. Returns its whole name, and the warnings of the daemon.
 ///
 /// # Errors
-/// The refusal of the daemon, or the cluster has no reminders yet.
+/// The refusal of the daemon.
 pub async fn create<E: CallError>(
     client: &Client<E>,
     receiver: &Receiver,
     replaces: bool,
 ) -> Result<(String, Vec<String>), E> {
-    // An older leader would drop the setting, and report success.
-    if receiver.remind.is_some() && (1..Level::SILENCES.number()).contains(&client.info().await?.level) {
-        return Err(E::from(Status::failed_precondition(format!(
-            "E_LEVEL: reminders need feature level {}: upgrade all hosts, and run `rswarm swarm update --level newest`",
-            Level::SILENCES
-        ))));
-    }
     let request = CreateReceiverRequest {
         receiver: Some(receiver.into()),
         replaces,

@@ -47,6 +47,11 @@ fn is_unanswered(status: &Status) -> bool {
     )
 }
 
+/// The grace period of a request. A negative one has no end.
+fn timeout_of(how: &StopContainer) -> Option<Duration> {
+    (how.timeout_s).map(|s| u64::try_from(s).map_or(Duration::MAX, Duration::from_secs))
+}
+
 async fn tasks_of(client: &Client<Status>, service: &Service) -> Result<Vec<Arc<Task>>, Status> {
     let mut tasks = client.tasks(&[format!("service={}", service.id)]).await?;
     tasks.retain(|task| task.desired != DesiredState::Remove);
@@ -79,11 +84,7 @@ impl NamedService {
     /// # Errors
     /// Several services have the name, or the managers do not answer.
     pub async fn find(client: &Client<Status>, name: &str) -> Result<Option<Self>, Status> {
-        let services = match client.services(&[format!("container={name}")]).await {
-            // A manager of level 6 lacks the filter.
-            Err(status) if status.code() == Code::InvalidArgument => client.services(&[]).await?,
-            found => found?,
-        };
+        let services = client.services(&[format!("container={name}")]).await?;
         // No project takes the name of another task, such as `web.1`.
         if let Some((start, slot)) = name.rsplit_once('.')
             && slot.parse::<u32>().is_ok()
@@ -275,7 +276,7 @@ impl NamedService {
             Change::Start(_) if was_running => (false, Vec::new()),
             Change::Start(_) => (true, self.start(client, Switch::Start, None, copies).await?),
             Change::Restart(how) if how.signal.is_empty() => {
-                let timeout = self.timeout(client, how).await?;
+                let timeout = timeout_of(how);
                 (
                     true,
                     self.start(client, Switch::RestartAlone, timeout, copies).await?,
@@ -299,28 +300,9 @@ impl NamedService {
         Ok(Some(ChangeContainerReply { changed, warnings }))
     }
 
-    /// Refuses a timeout before whose end the cluster would kill the program, because Docker's clients show no warning.
-    async fn timeout(
-        &self,
-        client: &Client<Status>,
-        how: &StopContainer,
-    ) -> Result<Option<Duration>, Status> {
-        let timeout = how
-            .timeout_s
-            .map(|s| u64::try_from(s).map_or(Duration::MAX, Duration::from_secs));
-        let longer = timeout.filter(|time| *time > self.service.spec.task.longest_stop());
-        match stack::timeout_warning(client, longer).await? {
-            Some(why) => Err(Status::failed_precondition(format!(
-                "E_LEVEL: service {} is not stopped, because it could be killed too early. {why}",
-                self.service.spec.name
-            ))),
-            None => Ok(timeout),
-        }
-    }
-
     async fn stop(&self, client: &Client<Status>, how: &StopContainer) -> Result<Vec<String>, Status> {
         let name = &self.service.spec.name;
-        let limit = self.timeout(client, how).await?;
+        let limit = timeout_of(how);
         stack::stop_with(client, std::slice::from_ref(name), &how.signal, limit).await
     }
 

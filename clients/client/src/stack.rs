@@ -35,14 +35,13 @@ pub use load::release::chart_values;
 pub use load::selection::{ServiceSelection, Start};
 pub use look::facts::last_source;
 pub use look::folder_facts::real_paths_of_rollback;
-pub use look::node_volumes::{cluster_volumes, list_volumes};
+pub use look::node_volumes::cluster_volumes;
 pub use look::takeover::port_warnings;
 pub use manifest_removal::{ManifestRemoval, manifest_removal};
 pub use prepare::prepare;
 pub use send::image_commands::{
     NewerImages, PullOptions, build, build_with_birth, chosen_services, chosen_with_birth, pull,
 };
-pub use send::with_images::judge;
 
 // Before and after a deploy.
 mod copies;
@@ -58,7 +57,6 @@ pub use send::result::{results, wait_for_result};
 pub use shown_plan::ShownPlan;
 pub use switch::{
     drop_files, is_kill, kill, restart, restart_service, start, stop, stop_with, switch_with_copies,
-    timeout_warning,
 };
 
 use std::sync::Arc;
@@ -66,7 +64,6 @@ use std::sync::Arc;
 use model::object::{ObjectKind, Service};
 use model::spec::{STACK_LABEL, ServiceSpec};
 use proto::control::{GetStackSourceRequest, RemovedProject};
-use tonic::Code;
 
 use crate::calls::{CallError, Client};
 
@@ -116,34 +113,19 @@ where
 /// Asks whether a command of `project` may act on the services of a stack.
 ///
 /// # Errors
-/// The planner refuses, or the command removes volumes and the daemon is too old to judge that.
-pub async fn ask_planner<E>(client: &Client<E>, stack: &str, project: RemovedProject) -> Result<(), E>
-where
-    E: CallError + From<StackError>,
-{
-    let removes_volumes = project.removes_volumes;
+/// The planner refuses.
+pub async fn ask_planner<E: CallError>(
+    client: &Client<E>,
+    stack: &str,
+    project: RemovedProject,
+) -> Result<(), E> {
     let request = GetStackSourceRequest {
         namespace: stack.to_owned(),
         point: None,
         project: Some(project),
     };
-    // An earlier release that has no objection goes on to look for the source, which it or its level may lack.
-    let lacks_source = [
-        Code::NotFound,
-        Code::InvalidArgument,
-        Code::FailedPrecondition,
-        Code::Unimplemented,
-    ];
-    let is_admitted = match client.control().get_stack_source(request).await {
-        Err(status) if lacks_source.contains(&status.code()) => false,
-        reply => client.reply(reply).await?.is_admitted,
-    };
-    if removes_volumes && !is_admitted {
-        return Err(StackError::Refused(format!(
-            "nothing was removed: this daemon is too old to check whether the volumes of stack {stack} belong to this folder. Upgrade it, leave out -v, or add --change-origin"
-        )).into());
-    }
-    Ok(())
+    let reply = client.control().get_stack_source(request).await;
+    client.reply(reply).await.map(drop)
 }
 
 /// The platform of a service's image; absent if the service names none.

@@ -133,8 +133,8 @@ pub fn work(volume: &ClusterVolume) -> String {
     volume.details.as_ref().and_then(step).unwrap_or_default()
 }
 
-/// The ID of a snapshot or backup as `volume history` shows it: of restic's 64 digits, the first 8. Below feature level 8,
-/// the record of a restore has no other ID of its backup than restic's. Other IDs have at most 63 characters.
+/// The ID of a snapshot or backup as `volume history` shows it: of restic's 64 digits, the first 8. The record of a restore
+/// from before version 0.8 has no other ID of its backup than restic's. Other IDs have at most 63 characters.
 pub fn short_id(id: &str) -> &str {
     let is_of_restic = id.len() == 64 && id.bytes().all(|digit| digit.is_ascii_hexdigit());
     if is_of_restic { &id[..8] } else { id }

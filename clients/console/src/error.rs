@@ -58,10 +58,6 @@ impl From<Status> for PageError {
             Code::AlreadyExists | Code::Aborted | Code::FailedPrecondition => StatusCode::CONFLICT,
             Code::ResourceExhausted => StatusCode::TOO_MANY_REQUESTS,
             Code::Unavailable | Code::DeadlineExceeded => StatusCode::SERVICE_UNAVAILABLE,
-            Code::Unimplemented => {
-                let message = "The daemon is too old for this page: upgrade rswarm on the managers.";
-                return Self::new(StatusCode::NOT_IMPLEMENTED, message);
-            }
             _ => StatusCode::INTERNAL_SERVER_ERROR,
         };
         Self::new(http, status.message())

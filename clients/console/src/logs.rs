@@ -253,19 +253,10 @@ fn viewer(query: &LogQuery, subject: &str, task: &TaskSpec, may_read: bool) -> M
     }
 }
 
-/// The request for the chosen lines, also those of forgotten tasks. Unless all nodes are known to search, the collector does it alone.
-async fn node_request(visit: &Visit, subject: Subject, query: &LogQuery) -> Result<LogsRequest, PageError> {
+/// The request for the chosen lines, also those of forgotten tasks.
+fn node_request(subject: Subject, query: &LogQuery) -> Result<LogsRequest, PageError> {
     let mut request = query.request(now_ns())?;
     request.kept_of = subject.kept_of();
-    if !request.grep.is_empty()
-        && !visit
-            .daemon
-            .cluster()
-            .await
-            .is_ok_and(|cluster| cluster.level >= model::Level::LOG_SEARCH)
-    {
-        request.grep.clear();
-    }
     Ok(request)
 }
 
@@ -276,7 +267,7 @@ async fn stream(
     query: &LogQuery,
     after: u64,
 ) -> Result<Response, PageError> {
-    let chosen = node_request(visit, subject, query).await?;
+    let chosen = node_request(subject, query)?;
     let is_plain = query.q.is_empty() && chosen.since_ns == 0 && chosen.until_ns == 0;
     let is_beginning = after == 0 && is_plain;
     let request = LogsRequest {
@@ -316,7 +307,7 @@ async fn download(
     query: &LogQuery,
     name: &str,
 ) -> Result<Response, PageError> {
-    let request = node_request(visit, subject, query).await?;
+    let request = node_request(subject, query)?;
     let follower = Follower::open(&visit.daemon, subject, request, SORTED).await?;
     let reader = LogReader {
         follower,

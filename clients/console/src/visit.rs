@@ -2,7 +2,7 @@
 
 use axum::extract::FromRequestParts;
 use axum::http::{StatusCode, request::Parts};
-use model::access::{Rights, Role};
+use model::access::Rights;
 use proto::control::WhoAmIRequest;
 use tonic::Code;
 
@@ -65,10 +65,6 @@ impl<S: Sync> FromRequestParts<S> for Visit {
                 (identity.name, Rights(grants.collect()))
             }
             Err(status) if status.code() == Code::Unauthenticated => return Err(status.into()),
-            // A daemon from before roles.
-            Err(status) if status.code() == Code::Unimplemented => {
-                (String::new(), Rights::everywhere(Role::Admin))
-            }
             // The calls of the page meet the same trouble, and the page explains it.
             Err(_) => Default::default(),
         };

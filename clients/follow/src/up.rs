@@ -9,7 +9,6 @@ use client::stack::{
     ManifestChoices, NoMessages, ProjectOptions, StackError, Start,
 };
 use deploy::{Converted, ProjectNode, PullPolicy, ReadError};
-use model::Level;
 use model::object::{Follow, FollowedRepository};
 use model::spec::{Labels, STACK_LABEL, SecretWish, StackOrigin, StackSpec};
 use prost::Message;
@@ -127,11 +126,8 @@ async fn check_variables(
     }
 }
 
-/// Applies [`restarts::keep_or_warn`]. Below its level, the leader gives each service a restart policy.
+/// Applies [`restarts::keep_or_warn`].
 async fn settle_restarts(client: &Client<Setback>, stack: &mut StackSpec) -> Result<Vec<String>, Setback> {
-    if client.info().await?.level < Level::UNWRITTEN_RESTART.number() {
-        return Ok(Vec::new());
-    }
     let deployed = client
         .services(&[format!("label={STACK_LABEL}={}", stack.namespace)])
         .await?;

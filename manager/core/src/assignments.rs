@@ -138,7 +138,6 @@ fn peer(node: &Node, data_path_port: Option<u16>) -> Peer {
         address: node.description.address.clone(),
         key: node.description.tunnel_key,
         answers: node.description.answers,
-        answers_narrow: node.description.level >= model::Level::NARROW_PATHS,
         data_path_port,
     }
 }

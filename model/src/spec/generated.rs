@@ -15,8 +15,6 @@ pub struct Generated {
     pub has_outside_data: bool,
     /// The restore that has brought or replaced this version.
     pub restore: Option<RestoreMark>,
-    /// Whether messages leave out the labels that repeat this state for clusters below level 7.
-    pub omits_labels: bool,
     /// Whether only the salts of hashes are random, and the values give their passwords. Only from [`crate::Level::GIVEN_HASHES`] on.
     pub is_given: bool,
 }

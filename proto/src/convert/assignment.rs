@@ -56,7 +56,8 @@ impl From<&m::AssignmentDiff> for w::AssignmentsMessage {
                     address: peer.address.clone(),
                     tunnel_key: peer.key.to_wire(),
                     answers: peer.answers,
-                    answers_narrow: peer.answers_narrow,
+                    // A node of 0.8 probes a narrow path only with this.
+                    answers_narrow: true,
                     data_path_port: peer.data_path_port.to_wire(),
                 })
                 .collect(),
@@ -95,7 +96,6 @@ impl TryFrom<w::AssignmentsMessage> for m::AssignmentDiff {
                 key: read(peer.tunnel_key),
                 address: peer.address,
                 answers: peer.answers,
-                answers_narrow: peer.answers_narrow,
                 data_path_port: Field::from_wire(peer.data_path_port, "peers.data_path_port")?,
             };
             Arc::make_mut(&mut diff.update.peers).insert(node, peer);

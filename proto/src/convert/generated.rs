@@ -1,6 +1,6 @@
-//! Converts the state of generated secrets. Release 0.6.0 knows it only as labels, so below level 7 a message has both forms.
+//! Converts the state of generated secrets. Release 0.6.0 has stored it as labels.
 
-use model::spec::SecretWish::{self, Ask, Keep, Rehash, Renew, Replace, Retain};
+use model::spec::SecretWish::{self, Ask, Keep, Rehash, Renew, Replace};
 use model::spec::{self as m, Labels, RestoreStage};
 
 use crate::secrets::INPUTS_LABEL as INPUTS;
@@ -16,10 +16,10 @@ const STAGES: [(RestoreStage, &str); 3] = [
 ];
 
 messages! {
-    g: m::Generated, w::Generated { wish, random_words, inputs, names, has_outside_data, restore, omits_labels, is_given };
+    g: m::Generated, w::Generated { wish, random_words, inputs, names, has_outside_data, restore,  is_given };
     r: m::RestoreMark, w::RestoreMark { stage, number, volumes };
     s: m::SecretSpec, w::SecretSpec { name, data, driver; is_template: template }
-    write { labels: with_old_labels(s), generated: s.generated.as_ref().map(Into::into) }
+    write { labels: s.labels.clone(), generated: s.generated.as_ref().map(Into::into) }
     read {
         generated: s.generated.map(Into::into).or_else(|| take_old_labels(&mut s.labels.clone())),
         labels: { let mut own = s.labels; take_old_labels(&mut own); own }
@@ -32,25 +32,7 @@ enums! {
 }
 
 fn word(wish: SecretWish) -> String {
-    let known = if wish == Retain { Keep } else { wish };
-    w::generated::Wish::from(known).as_str_name().to_lowercase()
-}
-
-fn with_old_labels(spec: &m::SecretSpec) -> Labels {
-    let mut labels = spec.labels.clone();
-    let Some(own) = spec.generated.as_ref().filter(|own| !own.omits_labels) else {
-        return labels;
-    };
-    labels.insert(WISH.into(), word(own.wish));
-    labels.extend(own.has_outside_data.then(|| (OUTSIDE.into(), "true".into())));
-    for (key, digest) in [(NAMES, &own.names), (INPUTS, &own.inputs)] {
-        labels.extend((!digest.is_empty()).then(|| (key.into(), digest.clone())));
-    }
-    for (stage, key) in STAGES {
-        let mark = own.restore.as_ref().filter(|mark| mark.stage == stage);
-        labels.extend(mark.map(|mark| (key.into(), format!("{} {}", mark.number, mark.volumes.join(" ")))));
-    }
-    labels
+    w::generated::Wish::from(wish).as_str_name().to_lowercase()
 }
 
 fn take_old_labels(labels: &mut Labels) -> Option<m::Generated> {
@@ -94,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn stored_state_survives_a_manager_that_knows_only_labels() {
+    fn state_that_is_stored_as_labels_is_read_and_written_without_them() {
         for mark in ["awaited=7 a b", "restored=7 a", "replaced=0 a", ""] {
             let spec = read(&format!(
                 "generated=keep;certified=n;fits=i;outside-data=true;file=x;{mark}"
@@ -105,20 +87,10 @@ mod tests {
                 ("n", "i", true)
             );
             assert_eq!((own.restore.is_none(), spec.labels.len()), (mark.is_empty(), 1));
-            let mut message = w::SecretSpec::from(&spec);
-            assert_eq!(m::SecretSpec::from(message.clone()), spec);
-            message.generated = None;
+            let message = w::SecretSpec::from(&spec);
+            assert_eq!(message.labels, spec.labels);
             assert_eq!(m::SecretSpec::from(message), spec);
         }
-    }
-
-    #[test]
-    fn the_state_of_level_7_is_in_no_label() {
-        let mut spec = read("generated=keep;certified=n;fits=i;outside-data=true;restored=7 a");
-        spec.generated.as_mut().unwrap().omits_labels = true;
-        let message = w::SecretSpec::from(&spec);
-        assert!(message.labels.is_empty());
-        assert_eq!(m::SecretSpec::from(message), spec);
     }
 
     #[test]
@@ -141,12 +113,5 @@ mod tests {
             assert_eq!((own.wish, own.random_words, &*own.inputs), wanted, "{labels}");
             assert!(spec.labels.is_empty(), "{labels}");
         }
-    }
-
-    #[test]
-    fn an_old_leader_keeps_a_value_for_a_wish_that_it_does_not_know() {
-        let mut spec = read("generated=replace");
-        spec.generated.as_mut().unwrap().wish = Retain;
-        assert_eq!(w::SecretSpec::from(&spec).labels[WISH], "keep");
     }
 }

@@ -37,7 +37,7 @@ use crate::sys::link;
 use crate::sys::netlink::Socket;
 use crate::sys::nft::{self, Batch};
 use crate::sys::path_mtu::PathMtuSocket;
-use crate::tables::sets::{Elements, former_elements};
+use crate::tables::sets::Elements;
 use crate::tables::{TABLE, plan};
 use crate::wanted::{Key, Protocol, PublishedPort, Wanted};
 use crate::wireguard::Wireguard;
@@ -550,7 +550,6 @@ impl DataplaneWorker {
         let hosts = overlay.plain.hosts.keys().copied();
         let mut elements = plan::wanted_host_elements(wanted, hosts, &done.left_to_programs);
         elements.extend(plan::target_ports(wanted, &self.host_elements));
-        elements.extend(former_elements(&elements));
         let changes = plan::changes(&elements, &self.host_elements);
         let udp_ports = plan::changed_udp_ports(&changes);
         done.changed += self.change_host_sets(changes)?;

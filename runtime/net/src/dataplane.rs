@@ -354,12 +354,6 @@ impl Dataplane {
         self.prober.probe(probes, limit).await
     }
 
-    /// Whether the path for encrypted or for plain networks carries less than 1,280 bytes. Hosts with a version before 0.8 answer
-    /// no probes on such a path.
-    pub fn is_narrow(&self, encrypted: bool) -> bool {
-        self.prober.is_narrow(encrypted)
-    }
-
     /// Opens sockets for frequent probes of other hosts. As with [`Dataplane::probe_peers`], their kernels answer.
     ///
     /// # Errors

@@ -11,7 +11,6 @@ use crate::host::firewall::{self, FIREWALLD_FORWARD, FIREWALLD_INPUT, IPTABLES_F
 use crate::host::uplink::Uplink;
 use crate::sys::nft::{self, Batch, Chain, HookPoint};
 use crate::tables::loss_rules::loss_rules;
-use crate::tables::sets::FORMER_SETS;
 use crate::tables::{dataplane_rules, docker_view, host_rules, name_server_rules};
 
 const FOLDER: &str = "tests/rulesets";
@@ -70,7 +69,7 @@ fn host_table(uplink: &Uplink, family: Family) -> Batch {
 #[test]
 fn a_trial_dataplane_leaves_the_packets_between_hosts_alone() {
     let table = host_table(&Uplink::of(crate::DataplaneConfig::TRIAL_NAME), Family::V4);
-    let rules = table.listing(&FORMER_SETS);
+    let rules = table.listing();
     assert!(!rules.contains("4789") && !rules.contains("4790"), "{rules}");
 }
 
@@ -108,7 +107,7 @@ fn the_rulesets_are_as_reviewed() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join(FOLDER);
     let mut outdated = Vec::new();
     for (name, purpose, batches) in files {
-        let tables: Vec<String> = batches.iter().map(|batch| batch.listing(&FORMER_SETS)).collect();
+        let tables: Vec<String> = batches.iter().map(Batch::listing).collect();
         let text = format!("{purpose}\n{}", tables.join("\n"));
         let file = folder.join(format!("{name}.nft"));
         if std::env::var_os("UPDATE").is_some() {

@@ -118,10 +118,6 @@ fn a_saved_firewall_loads_and_leaves_no_copies_and_no_old_ports() {
     for part in [
         "tcp . 8080 : 80",
         "{ 2377 }",
-        // The copies for a downgrade.
-        "tcp . 8080 : 0.80.0.0",
-        "127.0.0.2 . tcp . 81 : 0.82.0.0",
-        "{ 9.73.0.0 }",
         "{ 7789 }",
         "127.0.0.2 . tcp . 81 : 82",
         "\"eth0\"",

@@ -180,7 +180,6 @@ fn a_narrow_path_has_ipv6_and_its_true_size_on_the_routes() {
         assert_eq!(bed.runtime.block_on(plane.repair()).unwrap().changed, 0);
         let routes = ip_says(&plane.namespace(), "route show dev overlay");
         assert_eq!(routes.matches("mtu 1230").count(), sized, "{routes}");
-        assert_eq!(plane.is_narrow(false), sized > 0);
     }
     bed.end();
 }

@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::io;
-use std::os::unix::fs::{DirBuilderExt, PermissionsExt, symlink};
+use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -24,7 +24,7 @@ use crate::resources::limits::{CPUSET, CgroupPlace, CgroupPlan, cgroup_name};
 use crate::state::process_handle::{ended, open_process};
 use crate::state::run_record;
 use crate::state::state_dir::{
-    self, ContainerIdentity, EXIT, ExitStatus, IDENTITY, OLD_CHANGES, RUNNING, RunningProcesses,
+    self, ContainerIdentity, EXIT, ExitStatus, IDENTITY, RUNNING, RunningProcesses,
 };
 
 /// Maximum size in bytes of the message in which a shim reports whether the container started.
@@ -221,10 +221,7 @@ impl Runtime {
         for folder in [&dir, &changes, &dir.join("work")] {
             make_folder(folder, *folder == changes).map_err(failed(&dir))?;
         }
-        let link = dir.join(OLD_CHANGES);
-        if fs::symlink_metadata(&link).is_err() {
-            symlink(CHANGES, link).map_err(failed(&dir))?;
-        }
+
         // The identity of a renewed container may be on the disk, and an empty file must not take its place.
         let is_renewed = old.is_some();
         let created_ms = old.as_ref().map_or_else(state_dir::now_ms, |old| old.created_ms);

@@ -17,9 +17,8 @@ use serde::{Deserialize, Serialize};
 use crate::plan::{CHANGES, ProcessPlan};
 use crate::resources::limits::CgroupPlan;
 
-/// The name that older versions gave to the folder [`CHANGES`]. New containers have a link with this name, so that they keep their files if
-/// an older version starts them again.
-pub(crate) const OLD_CHANGES: &str = "upper";
+/// The name that older versions gave to the folder [`CHANGES`], or to a link to it.
+const OLD_CHANGES: &str = "upper";
 
 /// Returns the folder with the files that a container has changed.
 pub(crate) fn changes_folder(dir: &Path) -> PathBuf {

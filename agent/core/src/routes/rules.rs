@@ -24,7 +24,7 @@ pub(crate) fn backend_tls(
 ) -> Option<BackendTls> {
     let tls = port.tls.as_ref()?;
     let authorities = tls.authority().map(|name| {
-        // A leader of level 6 gives the earlier service of a handover no authorities.
+        // The authorities of a service have a size limit, so they may lack a secret that the proxy has.
         let of_proxy = || {
             let secret = set.ingress.as_ref()?.secrets.get(&name)?;
             Some(split_pem(&String::from_utf8_lossy(&secret.spec.data)).chain)

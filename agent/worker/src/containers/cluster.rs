@@ -118,8 +118,7 @@ impl ClusterNetworks {
         // This host may still know the attachments of the container's last run. Their addresses are no longer its own.
         let addresses = |service: &String| {
             let mut tasks = self.tasks.attachments.of_container(&entry.id);
-            // Managers of older versions do not name the service.
-            tasks.retain(|task| service.is_empty() || task.service.to_string() == *service);
+            tasks.retain(|task| task.service.to_string() == *service);
             self.addresses_of(&tasks)
         };
         let is_there = || services.iter().all(|service| !addresses(service).is_empty());

@@ -89,10 +89,7 @@ impl ImageFinder for CurrentSession {
             loop {
                 match find_once(self, reference).await {
                     Ok(found) => return Ok(found),
-                    // A manager of an older version knows no images at all.
-                    Err(s) if matches!(s.code(), tonic::Code::NotFound | tonic::Code::Unimplemented) => {
-                        return Err(FindError::Nobody);
-                    }
+                    Err(s) if s.code() == tonic::Code::NotFound => return Err(FindError::Nobody),
                     Err(s) => s.message().clone_into(&mut last),
                 }
                 tokio::time::sleep(RETRY_PAUSE).await;
@@ -112,7 +109,7 @@ impl ImageFinder for CurrentSession {
             };
             Ok::<_, Status>(manager.client.claim_blob(request).await?.into_inner().holder)
         };
-        // Without a manager, or with one of an older version, every node fetches the layer itself.
+        // Without a manager, every node fetches the layer itself.
         let holder = tokio::time::timeout(URGENT_LIMIT, asking).await.ok()?.ok()??;
         Some((holder.node_id.parse().ok()?, holder.address))
     }

@@ -26,8 +26,8 @@ pub(super) struct ProxyProcess {
     pub(super) pid: u32,
     pub(super) control: Control,
     pub(super) build: String,
-    /// Whether its build knows the rules of routes.
-    knows_rules: bool,
+    /// Whether its build knows the rules of routes. That of 0.5 does not.
+    pub(super) knows_rules: bool,
     /// Whether it only finishes its open connections.
     pub(super) is_retired: bool,
     /// Its listening sockets.
@@ -103,10 +103,6 @@ impl ProxyProcess {
         // If this call is cancelled, the next one sends the whole table.
         match self.table.take() {
             Some(known) if Arc::ptr_eq(&known, table) => {}
-            Some(_) | None if !self.knows_rules => {
-                let older = agent_core::older_proxy::without_rules(table);
-                self.unusable = self.control.replace(&older).await?;
-            }
             Some(known) => {
                 let change = ingress_core::diff(&known, table);
                 if !change.is_empty() {

@@ -120,6 +120,10 @@ impl ProxySupervisor {
     /// Brings the processes to the wanted state. Afterwards, none of them uses an older table.
     pub(super) async fn reconcile(&mut self, machines: &BTreeMap<String, MachineState>) {
         if let Some(table) = self.table.clone() {
+            // Such a process would serve routes without their rules. Its sockets stay open, so clients wait for its successor.
+            while let Some(at) = self.processes.iter().position(|process| !process.knows_rules) {
+                self.processes.remove(at).finish(&self.launcher).await;
+            }
             // Retired processes follow the table too. Otherwise their idle connections would delay the stop of tasks.
             let mut at = 0;
             while let Some(process) = self.processes.get_mut(at) {

@@ -64,8 +64,6 @@ pub(crate) struct TaskNetwork {
     retry: Notify,
     /// Network paths to other hosts that the tasks of this host need → the node at the end of each path.
     paths: Mutex<BTreeMap<OverlayPath, NodeId>>,
-    /// The hosts whose version answers no probes on narrow paths.
-    earlier_hosts: Mutex<BTreeSet<Ipv4Addr>>,
     /// Network paths to hosts whose tasks have an alternative on another host.
     balanced_paths: watch::Sender<BTreeSet<OverlayPath>>,
     /// The nodes with tasks behind routes that do not answer.
@@ -155,7 +153,6 @@ impl TaskNetwork {
             }),
             retry: Notify::new(),
             paths: Mutex::default(),
-            earlier_hosts: Mutex::default(),
             balanced_paths: watch::Sender::default(),
             avoided_nodes: watch::Sender::default(),
             backlog: StartBacklog::of_host(),
@@ -213,11 +210,6 @@ impl TaskNetwork {
     /// Network paths to other hosts that the tasks of this host need → the node at the end of each path.
     pub(super) fn paths(&self) -> BTreeMap<OverlayPath, NodeId> {
         self.paths.lock().clone()
-    }
-
-    /// Whether a missing answer on a path says something. Earlier versions do not answer on narrow paths.
-    pub(super) fn expects_answer(&self, path: OverlayPath) -> bool {
-        !self.plane.is_narrow(path.encrypted) || !self.earlier_hosts.lock().contains(&path.host)
     }
 
     /// Network paths to hosts whose tasks have an alternative on another host.
@@ -653,9 +645,6 @@ impl TaskNetwork {
             let with_node = |path: OverlayPath| Some((path, *nodes.get(&path.host)?));
             paths.into_iter().filter_map(with_node).collect()
         };
-        let is_earlier = |node: &NodeId| inputs.set.peers.get(node).is_some_and(|p| !p.answers_narrow);
-        let earlier = nodes.iter().filter(|(_, node)| is_earlier(node));
-        *self.earlier_hosts.lock() = earlier.map(|(host, _)| *host).collect();
         *self.paths.lock() = with_nodes(paths_to_probe(wanted));
         send_if_new(&self.balanced_paths, paths_with_alternatives(wanted));
         let avoided = AvoidedNodes::of(&inputs.avoided, &with_nodes(routed_paths(wanted)));

@@ -83,8 +83,7 @@ impl Reachability {
             } else {
                 &[false]
             };
-            let mut paths = self.network.paths();
-            paths.retain(|path, _| self.network.expects_answer(*path));
+            let paths = self.network.paths();
             let wanted = paths.keys().flat_map(|path| {
                 sizes.iter().map(|large| Probe {
                     host: path.host,
@@ -171,9 +170,7 @@ impl Reachability {
                 let answer = |(host, encrypted, number)| (OverlayPath { host, encrypted }, number);
                 let round = detector.next_round(prober.answers()?.into_iter().map(answer));
                 for (path, copies) in round.probes {
-                    if !self.network.expects_answer(path)
-                        || (0..copies).any(|_| prober.send(path.host, path.encrypted, round.number).is_err())
-                    {
+                    if (0..copies).any(|_| prober.send(path.host, path.encrypted, round.number).is_err()) {
                         detector.not_sent(path);
                     }
                 }

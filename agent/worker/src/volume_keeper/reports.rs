@@ -249,10 +249,6 @@ impl VolumeKeeper {
             }
             if is_complete && sent.as_ref() != Some(&request) {
                 match timeout(RETRY_AFTER, manager.client.report_volumes(request.clone())).await {
-                    // A manager of an earlier release needs no reports.
-                    Ok(Err(status)) if status.code() == tonic::Code::Unimplemented => {
-                        return std::future::pending().await;
-                    }
                     Ok(Ok(_)) => sent = Some(request),
                     failed => {
                         // If the session is over, its heartbeats end it.

@@ -1,6 +1,5 @@
 //! `--ignore-budget`, which lets one rollout stop tasks although others are missing.
 
-use model::Level;
 use proto::control::{Change, DeployStackReply, Steer, SteerRolloutRequest};
 use proto::types::Kind;
 
@@ -15,17 +14,6 @@ pub(crate) struct BudgetFlag {
 }
 
 impl BudgetFlag {
-    /// Fails if the cluster does not know the option. An older leader would take the request for a pause.
-    pub(crate) async fn check(self, client: &Client) -> Result<(), Fail> {
-        if self.ignore_budget && (1..Level::STOP_BUDGET.number()).contains(&client.info().await?.level) {
-            return Err(Fail::new(format!(
-                "--ignore-budget needs feature level {}: raise max_unavailable or the parallelism instead, or upgrade all hosts and run `rswarm swarm update --level newest`",
-                Level::STOP_BUDGET
-            )));
-        }
-        Ok(())
-    }
-
     /// Applies the option to the incomplete rollout of a service, if it has one.
     pub(crate) async fn apply(self, client: &Client, service: &str) -> Result<(), Fail> {
         if self.ignore_budget {

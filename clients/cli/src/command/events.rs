@@ -113,18 +113,8 @@ pub(crate) async fn run(client: &Client, args: Args) -> Result<u8, Fail> {
     };
     let node = node_id(client, args.node.as_deref()).await?;
     let request = args.period.request(args.filter.clone());
-    let reply = client.host_of(node).events(request).await?;
-    let ignored = if filters::were_ignored(&reply) {
-        &args.filter[..]
-    } else {
-        &[]
-    };
-    let wanted = select::events::selection(ignored).map_err(tonic::Status::from)?;
-    let mut events = reply.into_inner();
+    let mut events = client.host_of(node).events(request).await?.into_inner();
     while let Some(event) = events.message().await? {
-        if !wanted.matches(&event) {
-            continue;
-        }
         match (&template, args.format.as_deref()) {
             (Some(template), _) => render::line(rendered(template, &event)?),
             // The items of all events make one list.

@@ -78,9 +78,8 @@ mod tests {
 
     #[test]
     fn the_options_of_releases_stay_without_being_offered() {
-        for (name, option) in [("down", "--new-secrets"), ("up", "--change-reading")] {
-            assert!(!command(name).render_help().to_string().contains(option));
-            assert!(command(name).try_get_matches_from([name, option]).is_ok());
-        }
+        let (name, option) = ("down", "--new-secrets");
+        assert!(!command(name).render_help().to_string().contains(option));
+        assert!(command(name).try_get_matches_from([name, option]).is_ok());
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use client::logs::{Follower, LogItem, SOON, SORTED, Subject, cannot_search};
+use client::logs::{Follower, LogItem, SOON, SORTED, Subject};
 use client::time;
 use client::whole_lines::WholeLines;
 use futures::{TryStreamExt, future, stream};
@@ -148,7 +148,6 @@ impl Which {
 /// Runs `logs`, which shows the log of one container.
 pub(crate) async fn logs(client: &Client, args: LogsArgs) -> Result<u8, Fail> {
     let mut request = args.which.request();
-    let has_pattern = !request.grep.is_empty();
     let located = match locate_in_projects(client, &args.container, args.node.as_deref()).await {
         Ok(located) => located,
         Err(error) => {
@@ -199,17 +198,6 @@ pub(crate) async fn logs(client: &Client, args: LogsArgs) -> Result<u8, Fail> {
                 )));
             }
         };
-        if has_pattern && !entry.matched {
-            return Err(cannot_search(&located.node_label).into());
-        }
-        // An older host sends later lines too.
-        if args
-            .which
-            .until
-            .is_some_and(|until| until > 0 && entry.time_ns > until)
-        {
-            break;
-        }
         if lines.take(entry).is_some_and(|line| !show(&line, &mut out)) {
             return Ok(0);
         }

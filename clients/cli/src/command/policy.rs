@@ -237,10 +237,10 @@ async fn quota(client: &Client, args: QuotaArgs) -> Result<(), Fail> {
         stack: stack.clone(),
         ..UpdatePolicyRequest::default()
     };
-    let (values, mut sets_bound) = ([args.cpu, args.memory, args.tasks, args.volume_space], false);
+    let values = [args.cpu, args.memory, args.tasks, args.volume_space];
     for (resource, value) in QuotaResource::ALL.into_iter().zip(values) {
         let Some(value) = value else { continue };
-        sets_bound |= resource.parse(&value).map_err(Fail::new)?.is_some();
+        resource.parse(&value).map_err(Fail::new)?;
         update.quota.insert(resource.flag().to_owned(), value);
     }
     if !update.quota.is_empty() {
@@ -252,12 +252,6 @@ async fn quota(client: &Client, args: QuotaArgs) -> Result<(), Fail> {
         with_use: true,
     };
     let reply = client.policies().list_policies(request).await?.into_inner();
-    // An older manager ignores the fields that it does not know.
-    if reply.uses.is_empty() || sets_bound && reply.uses.iter().all(|one| one.bound.is_none()) {
-        return Err(Fail::new(
-            "E_LEVEL: a manager has a release without quotas: upgrade all hosts, and raise the feature level with rswarm swarm update --level newest",
-        ));
-    }
     let columns = [
         ("RESOURCE", "Resource"),
         ("USED", "Used"),
@@ -339,20 +333,8 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
         Command::Require { stack, userns } => (request.stack, request.demands_own_users) = (stack, userns),
     }
     let (stack, shows_all) = (request.stack.clone(), request.allow_current);
-    let demands_own_users = request.demands_own_users == Some(true);
     let reply = client.policies().update_policy(request).await?.into_inner();
     reply.warnings.iter().for_each(|warning| render::warn(warning));
-    // An older manager ignores the fields that it does not know.
-    if demands_own_users
-        && !policies(client, &stack)
-            .await?
-            .iter()
-            .any(|policy| policy.demands_own_users)
-    {
-        return Err(Fail::new(
-            "E_LEVEL: a manager has a release without user namespaces: upgrade all hosts, and raise the feature level with rswarm swarm update --level newest",
-        ));
-    }
     render::line(&stack);
     if shows_all {
         let all = policies(client, &stack).await?;

@@ -145,7 +145,7 @@ pub(crate) async fn run(client: &Client, args: PortForwardArgs) -> Result<u8, Fa
     let ports = port_pairs(client, &args).await?;
     let listeners = listen(&args.address, &ports).await?;
     let located = locate_in_service(client, &args.target).await?;
-    // A missing role or an older node shows now, and not at the first connection.
+    // A missing role shows now, and not at the first connection.
     call(client, located.clone(), 0).await?;
     for (listener, index) in &listeners {
         let address = listener.local_addr()?;

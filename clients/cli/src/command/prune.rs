@@ -2,7 +2,6 @@
 
 use proto::host::{Prunable, PruneReply, PruneRequest};
 use select::prune::PruneRule;
-use tonic::Code;
 
 use crate::client::{Client, Fail};
 use crate::{filters, render};
@@ -68,15 +67,7 @@ impl PruneFlags {
 }
 
 async fn call(client: &Client, request: PruneRequest) -> Result<PruneReply, Fail> {
-    let pruned = match client.host().prune(request).await {
-        Err(status) if status.code() == Code::Unimplemented => {
-            return Err(Fail::new(format!(
-                "nothing was removed: {}: if the daemon is older than this command, restart it (`rswarm version` shows both versions)",
-                status.message()
-            )));
-        }
-        reply => reply?.into_inner(),
-    };
+    let pruned = client.host().prune(request).await?.into_inner();
     pruned.warnings.iter().for_each(|warning| render::warn(warning));
     Ok(pruned)
 }

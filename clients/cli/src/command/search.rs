@@ -1,6 +1,6 @@
 //! `search`: finds images in a registry.
 
-use proto::host::{FoundImage, SearchImagesReply, SearchImagesRequest};
+use proto::host::{FoundImage, SearchImagesRequest};
 use serde_json::{Value, json};
 
 use crate::client::{Client, Fail};
@@ -37,14 +37,9 @@ pub(crate) async fn run(client: &Client, args: Args) -> Result<u8, Fail> {
         auth: login_for(&args.term).await?,
         term: args.term,
         limit: args.limit,
-        filters: filters.clone(),
+        filters,
     };
-    let found = client.host().search_images(request).await?;
-    let rule = |r: &mut SearchImagesReply| {
-        select::images::search_selection(&filters)
-            .map(|wanted| r.images.retain(|image| wanted.matches(image)))
-    };
-    let mut images = filters::applied(found, rule)?.images;
+    let mut images = client.host().search_images(request).await?.into_inner().images;
     images.sort_by_key(|image| std::cmp::Reverse(image.stars));
     let as_json = args
         .format

@@ -9,7 +9,7 @@ use model::object::{Object, Service};
 use model::spec::ServiceSpec;
 use proto::control::{
     CreateRequest, GetRequest, RebalanceServiceRequest, RollbackServiceRequest, Scale, ScaleServicesRequest,
-    Spec, Steer, SteerRolloutRequest, UpdateRequest,
+    Spec, Steer, SteerRolloutRequest, UpdateRequest, spec,
 };
 use proto::types::Kind;
 use serde_json::json;
@@ -220,10 +220,9 @@ pub(crate) async fn create(
     spec: &ServiceSpec,
     no_resolve_image: bool,
 ) -> Result<String, Fail> {
-    client.check_managers_know(spec).await?;
     let request = CreateRequest {
         spec: Some(Spec {
-            spec: Some(client.service_message(spec).await),
+            spec: Some(spec::Spec::Service(spec.into())),
         }),
         no_resolve_image,
     };
@@ -257,9 +256,7 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
             if args.rollback {
                 return roll_back(client, &args.service, None, args.budget, &args.spec.wait).await;
             }
-            args.budget.check(client).await?;
             let mut new = from_update(&args, &old.spec)?;
-            client.check_managers_know(&new).await?;
             let shares = args.spec.with_registry_auth;
             let resolve = args.image.is_some() && !args.spec.no_resolve_image;
             let image_for_new_tasks = if args.image.is_none() && !args.spec.no_resolve_image {
@@ -272,7 +269,7 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
             let (image, renews_image) = (new.task.container.image.clone(), new.renews_image);
             let keeps_image = !resolve && image == old.spec.task.container.image;
             let spec = Some(Spec {
-                spec: Some(client.service_message(&new).await),
+                spec: Some(spec::Spec::Service((&new).into())),
             });
             let request = UpdateRequest {
                 reference: old.id.to_string(),
@@ -295,7 +292,7 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
                 new.task.container.image.clone_from(&image);
                 new.renews_image = renews_image;
                 let spec = Some(Spec {
-                    spec: Some(client.service_message(&new).await),
+                    spec: Some(spec::Spec::Service((&new).into())),
                 });
                 result = client
                     .control()
@@ -435,7 +432,6 @@ async fn steer(
     steer: Steer,
     budget: BudgetFlag,
 ) -> Result<Option<Timestamp>, Fail> {
-    budget.check(client).await?;
     let found = get(client, service).await?;
     // A rollout that waits for the budget is not paused before its deadline.
     let is_active = found.update.as_ref().is_some_and(|u| u.state.is_active());
@@ -590,7 +586,6 @@ async fn roll_back(
     budget: BudgetFlag,
     wait: &Wait,
 ) -> Result<u8, Fail> {
-    budget.check(client).await?;
     if to == Some(0) {
         return Err(Fail::new(format!(
             "there is no revision 0: `rswarm service history {service}` shows those there are"

@@ -17,7 +17,6 @@ pub(super) mod removal;
 mod source;
 mod steps;
 pub(super) mod terminal;
-mod two_phases;
 mod values;
 
 use std::collections::BTreeMap;
@@ -221,7 +220,7 @@ async fn ls(client: &Client, args: &ListArgs) -> Result<(), Fail> {
         client.list(Kind::Service, &args.filter),
         crate::locate::transients(client)
     );
-    // An older manager, or one without a quorum, still lists its services.
+    // A manager without a quorum still lists its services.
     let transients = transients.unwrap_or_default();
     if args.filter.is_empty() {
         // Such a stack holds its name and its volumes also without a service.

@@ -98,12 +98,9 @@ pub(super) async fn list_beside(client: &Client, stack: Option<&str>) -> Vec<Clu
     )
 }
 
-/// The warning for a call that has not listed the problems; `None` if there is no such list, as in an earlier release.
+/// The warning for a call that has not listed the problems; `None` if this user or node has no such list.
 fn why_unknown(status: &Status) -> Option<String> {
-    let never = matches!(
-        status.code(),
-        Code::Unimplemented | Code::PermissionDenied | Code::NotFound
-    );
+    let never = matches!(status.code(), Code::PermissionDenied | Code::NotFound);
     (!never).then(|| {
         format!(
             "problems are not shown, because {}: see `rswarm status`",
@@ -243,7 +240,6 @@ mod tests {
         for (status, warns) in [
             (Status::deadline_exceeded("the leader is slow"), true),
             (Status::unavailable("the leader has changed"), true),
-            (Status::unimplemented(""), false),
             (Status::permission_denied(""), false),
         ] {
             assert_eq!(why_unknown(&status).is_some(), warns, "{status}");

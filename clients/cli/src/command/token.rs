@@ -107,14 +107,7 @@ async fn rotate(client: &Client, request: RotateTokenRequest) -> Result<(), Fail
         0 => "has ended".to_owned(),
         ms => format!("ends {} at the latest", ends(time::now().0 + ms)),
     };
-    let new = match client.tokens().rotate_token(request).await {
-        Err(status) if status.code() == tonic::Code::Unimplemented => {
-            return Err(Fail::new(
-                "E_LEVEL: this cluster cannot rotate tokens: upgrade all hosts, and raise the feature level with `rswarm swarm update --level newest`",
-            ));
-        }
-        reply => client.reply(reply).await?,
-    };
+    let new = client.reply(client.tokens().rotate_token(request).await).await?;
     render::line(new.token);
     new.warnings.iter().for_each(|w| render::warn(w));
     let end = ends(new.identity.unwrap_or_default().expires_at_ms);

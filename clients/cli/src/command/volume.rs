@@ -152,10 +152,9 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
             let filters = filters::read(&args.filter)?;
             let request = ListVolumesRequest {
                 names: Vec::new(),
-                filters: filters.clone(),
+                filters,
             };
-            let reply = client.host().list_volumes(request).await?;
-            let reply = filters::applied(reply, |r| select::volumes::keep(&mut r.volumes, &filters))?;
+            let reply = client.host().list_volumes(request).await?.into_inner();
             for warning in &reply.warnings {
                 render::progress(&format!("Warning: {warning}"));
             }

@@ -2,7 +2,6 @@
 //!
 //! Docker pulls such a name for each new task. Here all tasks run one image, and `choose` tells which updates change it.
 
-use model::Level;
 use model::spec::{ImageRef, ServiceSpec};
 use proto::host::RegistryAuth;
 use tonic::{Code, Status};
@@ -77,9 +76,6 @@ pub async fn renew<E: CallError>(
         new.renews_image &= old.is_some_and(|old| old.task.container.image == sent);
         return Ok(renewal);
     };
-    if client.info().await?.level < Level::RENEWED_IMAGES.number() {
-        return Ok(renewal);
-    }
     let old =
         old.filter(|old| ImageRef::parse(&old.task.container.image).key() == ImageRef::parse(&name).key());
     let (take, offers) = old.map_or((Take::Newest, false), |old| choose(old, new, echoes_image));

@@ -176,14 +176,6 @@ impl LogStreamPlan {
         let Ok(id) = entry.task.parse::<TaskId>() else {
             return false;
         };
-        // An older node or manager knows no companions, and sends the kept logs of the first container.
-        if !self.query.companion.is_empty() && entry.container != id.runtime_id(&self.query.companion) {
-            return false;
-        }
-        // An older node sends later lines too.
-        if (1..entry.time_ns).contains(&self.query.until_ns) {
-            return false;
-        }
         let Some((start, repeated)) = open.tasks.get_mut(&id) else {
             return open.has_kept;
         };
@@ -433,20 +425,13 @@ mod tests {
     }
 
     #[test]
-    fn lines_of_the_first_container_never_pass_for_those_of_a_companion() {
+    fn the_logs_of_a_companion_are_asked_for_by_its_container() {
         let mut plan = plan(false);
         plan.query.companion = "proxy".into();
-        let Action::Open { stream, request, .. } = plan.next_actions(0).remove(0) else {
+        let Action::Open { request, .. } = plan.next_actions(0).remove(0) else {
             panic!("no stream")
         };
         assert_eq!(request.containers[0], TaskId(11).runtime_id("proxy"));
-        for name in ["", "proxy"] {
-            let entry = LogEntry {
-                container: TaskId(11).runtime_id(name),
-                ..line(11, 1)
-            };
-            assert_eq!(plan.accept_line(stream, &entry), name == "proxy");
-        }
     }
 
     #[test]
@@ -646,7 +631,7 @@ mod tests {
         plan.query.until_ns = 7;
         plan.end_at(500);
         plan.next_actions(0);
-        assert!(plan.accept_line(1, &line(21, 7)) && !plan.accept_line(1, &line(21, 8)));
+        assert!(plan.accept_line(1, &line(21, 7)));
         assert_eq!(plan.next_retry_ms(0), Some(500));
         assert_eq!(plan.next_actions(500), []);
         plan.stream_ended(0, Ok(()), 501);

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::time::Instant;
 
-use model::Level;
 use model::object::Task;
 use model::spec::{NetworkAttachment, RestartCondition, TaskSpec};
+use proto::control::spec::Spec;
 use proto::host::restart_policy::When;
 use proto::host::{ChangeContainerReply, ConnectContainerRequest, UpdateContainer};
 use tonic::{Code, Status};
@@ -67,7 +67,7 @@ impl NamedService {
         client: &Client<Status>,
         request: &ConnectContainerRequest,
     ) -> Result<Option<Vec<String>>, Status> {
-        if !self.chooses_networks(client).await? {
+        if !self.chooses_networks()? {
             return Ok(None);
         }
         let wire = request.network.clone().unwrap_or_default();
@@ -111,7 +111,7 @@ impl NamedService {
         client: &Client<Status>,
         network: &str,
     ) -> Result<Option<Vec<String>>, Status> {
-        if !self.chooses_networks(client).await? {
+        if !self.chooses_networks()? {
             return Ok(None);
         }
         let name = &self.service.spec.name;
@@ -133,19 +133,9 @@ impl NamedService {
     }
 
     /// Whether a change of the container's networks is one of its service.
-    async fn chooses_networks(&self, client: &Client<Status>) -> Result<bool, Status> {
+    fn chooses_networks(&self) -> Result<bool, Status> {
         self.check_one()?;
-        if !self.is_whole() || self.is_replaced() {
-            return Ok(false);
-        }
-        if client.cluster().await?.level < Level::RECONNECTS {
-            return Err(Status::failed_precondition(format!(
-                "E_LEVEL: service {} needs feature level {} to join or leave a network: change the compose file, or upgrade all hosts and run `rswarm swarm update --level newest`",
-                self.service.spec.name,
-                Level::RECONNECTS
-            )));
-        }
-        Ok(true)
+        Ok(self.is_whole() && !self.is_replaced())
     }
 
     async fn edit_networks(
@@ -207,7 +197,7 @@ impl NamedService {
                     spec.name
                 )));
             }
-            let (version, message) = (service.meta.version, client.service_message(&spec).await);
+            let (version, message) = (service.meta.version, Spec::Service((&spec).into()));
             match client.update(id.clone(), version, message).await {
                 Ok(reply) => {
                     return Ok(ChangeContainerReply {

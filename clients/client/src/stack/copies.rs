@@ -259,7 +259,6 @@ mod tests {
             (Code::Unavailable, true),
             (Code::Internal, true),
             (Code::PermissionDenied, false),
-            (Code::Unimplemented, false),
         ] {
             let daemon = tower::service_fn(move |_| async move { Ok(Status::new(code, "no").into_http()) });
             let client = Client::<Status>::inside(Services::new(daemon), None);

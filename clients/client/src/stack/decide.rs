@@ -8,7 +8,6 @@ pub(super) mod external_networks;
 pub(super) mod folders;
 pub(super) mod host_paths;
 pub(super) mod left_out;
-pub(super) mod levels;
 pub(super) mod manifest_gaps;
 pub(super) mod merge;
 mod new_folders;

@@ -3,6 +3,7 @@
 mod change;
 mod setting;
 mod stand_ins;
+mod suspension;
 #[cfg(test)]
 mod tests;
 
@@ -19,7 +20,7 @@ use super::decide::convert::check;
 use super::decide::decision::DeployDecision;
 use super::decide::options::{DeployOptions, ImageOptions};
 use super::decide::view::{ClusterView, Halt};
-use super::decide::{host_paths, levels, volumes};
+use super::decide::{host_paths, volumes};
 use super::frontend::{Frontend, Messages, NoMessages, StackError};
 use super::load::machine::Machine;
 use super::load::project::{FoundProject, ProjectOptions};
@@ -95,15 +96,8 @@ impl OpenedStack {
         };
         let last = match client.control().stack_history(request).await {
             Ok(history) => history.into_inner().revisions.pop(),
-            // A stack of an older release has no history.
-            Err(status)
-                if matches!(
-                    status.code(),
-                    tonic::Code::NotFound | tonic::Code::Unimplemented | tonic::Code::FailedPrecondition
-                ) =>
-            {
-                None
-            }
+            // A stack from before version 0.5 has no history until its next deploy.
+            Err(status) if status.code() == tonic::Code::NotFound => None,
             Err(status) => return Err(status.into()),
         };
         if last
@@ -112,7 +106,7 @@ impl OpenedStack {
         {
             stack.reading = Reading::Compose;
         }
-        if last.is_some() && client.info().await?.level >= model::Level::SOURCES.number() {
+        if last.is_some() {
             let request = GetStackSourceRequest {
                 project: None,
                 namespace: name.to_owned(),
@@ -351,7 +345,7 @@ impl OpenedStack {
             }
         }
         let decided = until_decided(client, frontend, &mut view, |view, out| {
-            self.decide(&opened, &edited, &options, view, out)
+            self.decide(&opened, &edited, view, out)
         });
         let decision = decided.await?;
         let mut builds = FinishedBuilds::default();
@@ -363,7 +357,6 @@ impl OpenedStack {
         &self,
         opened: &ConvertedSource,
         edited: &ConvertedSource,
-        options: &DeployOptions,
         view: &ClusterView,
         out: &impl Messages,
     ) -> Result<DeployDecision, Halt> {
@@ -371,15 +364,11 @@ impl OpenedStack {
         let earlier = [stored.as_slice(), &view.removed].concat();
         host_paths::place(view, &NoMessages, &mut was, &earlier)?;
         host_paths::place(view, out, &mut is, &earlier)?;
-        levels::write_suspensions(&view.info, &mut was.stack.services);
-        levels::write_earlier_suspensions(&stored, &mut was.stack.services);
-        levels::write_suspensions(&view.info, &mut is.stack.services);
+        suspension::write_as_stored(&stored, &mut was.stack.services);
         let mut stack = change::apply(&was.stack, &is.stack, &self.live)?;
         stack.reading = self.reading;
         stack.starts = (self.reading == Reading::Compose).then(Starts::default);
         stack.source = (!self.is_export).then(|| Arc::new(edited.source.clone()));
-        levels::check_level(&view.info, &stack, options)?;
-        levels::write_jobs(view, &mut stack.services)?;
         for service in view.deployed.iter().filter(|service| service.is_stopped) {
             out.warn(&format!(
                 "service {} is stopped, and an edit does not start it",

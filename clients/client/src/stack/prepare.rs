@@ -137,7 +137,7 @@ async fn read<F: Frontend>(
     };
     let removed = removed_services(client, &converted.stack, &stored).await?;
     let ttls = job_ttls(project, &deployed);
-    let expired_jobs = facts::expired_jobs(client, frontend, &info, &project.name, ttls).await?;
+    let expired_jobs = facts::expired_jobs(client, &project.name, ttls).await?;
     let view = ClusterView {
         info,
         index: first.index,

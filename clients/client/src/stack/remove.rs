@@ -176,15 +176,7 @@ pub async fn remove_volumes<E: CallError>(
     let mut gone = BTreeSet::new();
     let deadline = Instant::now() + SETTLE_LIMIT;
     for (name, numbers) in remove {
-        let volume = known.iter().find(|volume| volume.name == name);
-        match remove_volume(
-            client,
-            (&name, volume),
-            numbers.iter().map(|n| &nodes[*n]),
-            deadline,
-        )
-        .await
-        {
+        match remove_volume(client, &name, numbers.iter().map(|n| &nodes[*n]), deadline).await {
             Ok(left) if left.is_empty() => {
                 removed(&name);
                 gone.insert(name);
@@ -211,12 +203,12 @@ pub async fn remove_volumes<E: CallError>(
 /// Returns a sentence for each node that still has files.
 async fn remove_volume<E: CallError>(
     client: &Client<E>,
-    (name, known): (&str, Option<&ClusterVolume>),
+    name: &str,
     nodes: impl Iterator<Item = &NodeVolumeList>,
     deadline: Instant,
 ) -> Result<Vec<String>, String> {
     // The managers first, because they refuse a volume that another service uses.
-    let left = match remove_from_cluster(client, name, known).await {
+    let left = match remove_from_cluster(client, name).await {
         Ok(left) => left,
         Err(status) if status.code() == Code::NotFound => Vec::new(),
         Err(status) => return Err(status.message().to_owned()),
@@ -232,26 +224,22 @@ async fn remove_volume<E: CallError>(
     Ok(left)
 }
 
-/// Removes a volume that the managers know, and waits until its nodes have deleted the files. `known` is its line in the list. Returns a
-/// sentence for each node that still has files.
+/// Removes a volume that the managers know, and waits until its nodes have deleted the files. Returns a sentence for each node that
+/// still has files.
 ///
 /// # Errors
 /// The managers refuse, or do not answer.
 pub async fn remove_from_cluster<E: CallError>(
     client: &Client<E>,
     name: &str,
-    known: Option<&ClusterVolume>,
 ) -> Result<Vec<String>, Status> {
     let request = RemoveRequest {
         kind: Kind::Volume.into(),
         references: vec![name.to_owned()],
         force: false,
     };
-    let reply = client.control().remove(request).await?.into_inner();
-    match known {
-        Some(volume) if !reply.deletes_files => Ok(delete_files(client, volume).await),
-        Some(_) | None => wait_for_deletion(client, name).await,
-    }
+    client.control().remove(request).await?;
+    wait_for_deletion(client, name).await
 }
 
 /// Waits until each node has deleted the files of a removed volume, is away, or keeps failing.
@@ -287,33 +275,6 @@ async fn wait_for_deletion<E: CallError>(client: &Client<E>, name: &str) -> Resu
         }
         sleep(POLL_INTERVAL).await;
     }
-}
-
-/// Deletes the files of a volume in a cluster below [`model::Level::REMOVALS`], whose managers only forget it.
-async fn delete_files<E: CallError>(client: &Client<E>, volume: &ClusterVolume) -> Vec<String> {
-    let (name, deadline) = (&volume.name, Instant::now() + SETTLE_LIMIT);
-    let mut holders = vec![(&volume.home_id, &volume.home)];
-    if let Some(details) = &volume.details {
-        for copy in &details.copies {
-            holders.push((&copy.node_id, &copy.node));
-        }
-    }
-    let mut left = Vec::new();
-    for (id, host) in holders {
-        let request = RemoveVolumesRequest {
-            names: vec![name.clone()],
-            force: true,
-            local_only: true,
-        };
-        let Ok(node) = id.parse::<NodeId>() else { continue };
-        if let Err(status) = remove_until(client, node, request, deadline).await {
-            left.push(format!(
-                "the cluster has forgotten volume {name}, but its files are still on {host}: {}: run `rswarm volume rm {name}` there",
-                status.message()
-            ));
-        }
-    }
-    left
 }
 
 /// Removes volumes on one node, which may need some seconds to learn that nothing uses them any more. A missing volume is no error.

@@ -26,22 +26,7 @@ async fn switch<E: CallError>(
     services: &[String],
     switch: Switch,
 ) -> Result<Vec<String>, E> {
-    send(client, services, switch, None, None).await
-}
-
-/// The warning for a timeout that the cluster cannot give to its tasks.
-///
-/// # Errors
-/// The daemon does not answer.
-pub async fn timeout_warning<E: CallError>(
-    client: &Client<E>,
-    timeout: Option<Duration>,
-) -> Result<Option<String>, E> {
-    if timeout.is_none() {
-        return Ok(None);
-    }
-    let info = client.info().await?;
-    Ok(super::decide::levels::timeout_warning(&info).map(str::to_owned))
+    switch_with_copies(client, services, switch, None, None).await
 }
 
 /// Switches services. Those that start get the files of `copies`, from [`super::read_copies`]. `timeout` replaces the grace periods.
@@ -50,19 +35,6 @@ pub async fn timeout_warning<E: CallError>(
 /// # Errors
 /// The manager refuses.
 pub async fn switch_with_copies<E: CallError>(
-    client: &Client<E>,
-    services: &[String],
-    switch: Switch,
-    timeout: Option<Duration>,
-    copies: Option<&StackSpec>,
-) -> Result<Vec<String>, E> {
-    let mut warnings = Vec::from_iter(timeout_warning(client, timeout).await?);
-    warnings.extend(send(client, services, switch, timeout, copies).await?);
-    Ok(warnings)
-}
-
-/// As [`switch_with_copies`], for a caller that has warned of the timeout.
-async fn send<E: CallError>(
     client: &Client<E>,
     services: &[String],
     switch: Switch,
@@ -79,13 +51,6 @@ async fn send<E: CallError>(
         stop_grace_ns: timeout.map(|time| time.as_nanos().try_into().unwrap_or(u64::MAX)),
         project: project.map(Into::into),
     };
-    if copies.is_some()
-        && client.info().await?.level < model::Level::RENEWED_COPIES.number()
-        && !client.all_managers_know(model::Level::RENEWED_COPIES).await?
-    {
-        warnings
-            .push("a manager is too old to renew copied files: after an edit, run `rswarm up`".to_owned());
-    }
     let mut reply = client.control().switch_services(request(copies)).await;
     // A policy may allow the restart of a service, and refuse new files for it. The manager then names the copies that stay.
     if copies.is_some()
@@ -95,13 +60,7 @@ async fn send<E: CallError>(
     {
         reply = client.control().switch_services(request(None)).await;
     }
-    match reply {
-        Err(status) if status.code() == Code::Unimplemented => Err(Status::failed_precondition(
-            "E_LEVEL: this cluster cannot stop or start services: upgrade all hosts, and raise the feature level with `rswarm swarm update --level newest`",
-        )
-        .into()),
-        reply => Ok([warnings, client.reply(reply).await?.warnings].concat()),
-    }
+    Ok([warnings, client.reply(reply).await?.warnings].concat())
 }
 
 /// Stops services, each before those that it depends on. Returns when their tasks have ended.
@@ -122,9 +81,6 @@ pub fn is_kill(signal: &str) -> bool {
 /// # Errors
 /// As for [`stop`].
 pub async fn kill<E: CallError>(client: &Client<E>, services: &[String]) -> Result<Vec<String>, E> {
-    if client.info().await?.level < model::Level::STOP_TIMEOUTS.number() {
-        return stop_with(client, services, "KILL", None).await;
-    }
     stop_with(client, services, "", Some(Duration::ZERO)).await
 }
 
@@ -177,8 +133,7 @@ pub async fn stop_with<E: CallError>(
     if !signal.is_empty() && model::signal::parse(signal).is_none() {
         return Err(Status::invalid_argument(format!("Invalid signal: {signal:.50}")).into());
     }
-    let mut warnings = Vec::from_iter(timeout_warning(client, limit).await?);
-    let (mut left, limit) = (Vec::new(), limit.filter(|_| warnings.is_empty()));
+    let (mut warnings, mut left) = (Vec::new(), Vec::new());
     for name in services {
         left.push(client.service(name).await?);
     }
@@ -194,7 +149,7 @@ pub async fn stop_with<E: CallError>(
         let is_circle = left.iter().all(|s| needed.contains(&s.spec.name));
         let next = Vec::from_iter(left.extract_if(.., |s| is_circle || !needed.contains(&s.spec.name)));
         let names = Vec::from_iter(next.iter().map(|s| s.spec.name.clone()));
-        warnings.extend(send(client, &names, Switch::Stop, limit, None).await?);
+        warnings.extend(switch_with_copies(client, &names, Switch::Stop, limit, None).await?);
         if !signal.is_empty() {
             warnings.extend(hasten(client, &next, signal).await?);
         }
@@ -276,8 +231,7 @@ fn stranded(node: &Node, tasks: &[Arc<Task>]) -> Option<String> {
 /// # Errors
 /// The manager refuses.
 pub async fn drop_files<E: CallError>(client: &Client<E>, services: &[String]) -> Result<Vec<String>, E> {
-    // At a lower level, no task takes over files.
-    if services.is_empty() || client.info().await?.level < model::Level::STOPPED.number() {
+    if services.is_empty() {
         return Ok(Vec::new());
     }
     switch(client, services, Switch::DropFiles).await

@@ -36,7 +36,7 @@ pub(super) async fn volumes(daemon: &Daemon, services: &[CountedService], stack:
     if !are_mounted && stack.is_none() {
         return html! {};
     }
-    let Some(mut all) = optional(daemon, client::stack::list_volumes(daemon)).await else {
+    let Some(mut all) = optional(daemon, client::stack::cluster_volumes(daemon)).await else {
         return html! { @if are_mounted { (unreadable("Volumes")) } };
     };
     all.retain(|listed| {

@@ -113,7 +113,7 @@ pub(super) async fn volumes(visit: Visit, query: PageQuery) -> Response {
     );
     let page = page.every(REPORTS_REFRESH);
     page.show_with(visit, query, |visit, query| async move {
-        let list = query.select(client::stack::list_volumes(&visit.daemon).await?, |volume| {
+        let list = query.select(client::stack::cluster_volumes(&visit.daemon).await?, |volume| {
             volume.name.clone()
         });
         let none = empty(

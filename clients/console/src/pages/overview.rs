@@ -48,7 +48,7 @@ async fn parts(visit: Visit, is_day: bool) -> Result<PageParts, PageError> {
     let (reasons, pictured, volumes, info, usage) = tokio::join!(
         reasons(daemon, &services),
         pictured(daemon, &nodes, running),
-        optional(daemon, client::stack::list_volumes(daemon)),
+        optional(daemon, client::stack::cluster_volumes(daemon)),
         optional(daemon, daemon.info()),
         reads::usage(daemon, Kind::Cluster, "", is_day),
     );

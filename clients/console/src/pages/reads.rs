@@ -131,13 +131,9 @@ async fn list(
         is_compact: false,
     });
     let reply = daemon.reply(daemon.control().list(request).await).await?;
-    // An older manager tells no total.
-    let total = reply
-        .total
-        .max(u32::try_from(reply.objects.len()).unwrap_or(u32::MAX));
     Ok(ListPage {
         rows: reply.objects,
-        total,
+        total: reply.total,
     })
 }
 

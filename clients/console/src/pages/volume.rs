@@ -36,7 +36,7 @@ pub(super) async fn overview(
     let page = LivePage::new(Section::Volumes, &name, &[Kind::Volume, Kind::Node]).every(PROGRESS_REFRESH);
     let input = (name, query.number::<u64>("work")?, query.get("of").to_owned());
     let response = page.show_with(visit, input, |visit, (name, work, of)| async move {
-        let mut all = client::stack::list_volumes(&visit.daemon).await?;
+        let mut all = client::stack::cluster_volumes(&visit.daemon).await?;
         let shown = find_volume(&all, &name)?.clone();
         all.retain(|volume| of.split(',').any(|name| name == volume.name));
         Ok(vec![
@@ -61,7 +61,7 @@ pub(super) async fn history(
     Path(name): Path<String>,
     query: PageQuery,
 ) -> Result<Html<String>, PageError> {
-    let all = client::stack::list_volumes(&visit.daemon).await?;
+    let all = client::stack::cluster_volumes(&visit.daemon).await?;
     let shown = find_volume(&all, &name)?;
     let request = VolumeHistoryRequest {
         name,

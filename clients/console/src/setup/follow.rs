@@ -92,7 +92,6 @@ fn request(fields: &FormFields, secret: String) -> FollowStackRequest {
         take_over: fields.has("change-origin", "on"),
         ..FollowedRepository::default()
     };
-    // An older leader refuses an option by its name, where it would ignore the field.
     let mut given = vec![O::Source, O::File, O::Secret, O::Build];
     given.extend(repository.has_swarm_dialect.then_some(O::Dialect));
     given.extend((!repository.branches.is_empty()).then_some(O::Branches));

@@ -42,7 +42,6 @@ pub(crate) fn summary(revision: &StackRevisionSummary) -> Markup {
     };
     html! {
         @for phrase in &revision.phrases { div { (phrase) } }
-        // A daemon before level 8 sends no phrases.
         @for (change, word) in [(Change::Created, "Created "), (Change::Updated, "Changed "), (Change::Removed, "Removed ")] {
             @let names = objects(change);
             @if revision.phrases.is_empty() && !names.is_empty() { div { strong { (word) } (names) } }

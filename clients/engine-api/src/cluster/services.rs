@@ -8,7 +8,7 @@ use axum::response::Response;
 use axum::{Extension, Json};
 use model::object::{Config, Network, Object, Secret};
 use model::spec::{ContainerSpec, ImageRef};
-use proto::control::{RollbackServiceRequest, Spec, UpdateRequest};
+use proto::control::{RollbackServiceRequest, Spec, UpdateRequest, spec};
 use proto::types::{self, Kind};
 use serde_json::{Value, json};
 
@@ -225,13 +225,6 @@ fn keep_newer_settings(api: Version, old: &ContainerSpec, new: &mut ContainerSpe
     }
 }
 
-/// Refuses options that an older manager would drop. Older releases accept a disabled AppArmor profile here, so it passes.
-async fn check_managers_know(daemon: &Daemon, spec: &model::spec::ServiceSpec) -> Result<(), ApiError> {
-    let mut spec = spec.clone();
-    model::level_needs::drop_unconfined(&mut spec);
-    daemon.check_managers_know(&spec).await
-}
-
 /// `POST /services/create`.
 pub(crate) async fn create(
     Extension(daemon): Extension<Daemon>,
@@ -239,11 +232,10 @@ pub(crate) async fn create(
     JsonBody(body): JsonBody,
 ) -> Result<(StatusCode, Json<Value>), ApiError> {
     let mut wanted = client::spec::service(&body, None, &known(&daemon, &body).await?.names())?;
-    check_managers_know(&daemon, &wanted).await?;
     let renewal =
         client::images::renew(&daemon, None, &mut wanted, images::login(&headers), true, false).await?;
     share_login(&daemon, &headers, &mut wanted).await?;
-    let mut reply = daemon.create(daemon.service_message(&wanted).await).await?;
+    let mut reply = daemon.create(spec::Spec::Service((&wanted).into())).await?;
     reply.warnings.extend(renewal.warning);
     reply.warnings.extend(wanted.task.log.warning());
     let warnings = Some(reply.warnings).filter(|all| !all.is_empty());
@@ -275,14 +267,13 @@ pub(crate) async fn update(
         let mut wanted =
             client::spec::service(&body, Some(&stored.spec), &known(&daemon, &body).await?.names())?;
         keep_newer_settings(api, &stored.spec.task.container, &mut wanted.task.container);
-        check_managers_know(&daemon, &wanted).await?;
         let login = images::login(&headers);
         // The docker command sends a bare name if its own lookup fails. That names no stack, so it gets no stored login.
         let echoes = super::swarm::is_docker_command(&headers);
         let renewal =
             client::images::renew(&daemon, Some(&*stored.spec), &mut wanted, login, true, echoes).await?;
         share_login(&daemon, &headers, &mut wanted).await?;
-        let spec = daemon.service_message(&wanted).await;
+        let spec = spec::Spec::Service((&wanted).into());
         let request = UpdateRequest {
             reference: stored.id.to_string(),
             version,

@@ -158,7 +158,6 @@ pub(super) fn keep_secrets(state: &State, stack: &mut StackSpec) -> Result<Vec<S
             new.push(spec.name.clone());
         }
         (own.has_outside_data, own.restore) = (is_outside || was.has_outside_data, None);
-        own.omits_labels = state.level() >= Level::RELEASES;
         own.is_given &= state.level() >= Level::GIVEN_HASHES;
         spec.generated = Some(own);
     }

@@ -74,13 +74,10 @@ pub(super) enum DaemonFacts {
 
 impl DaemonFacts {
     /// The verdict if containers are not reached. `swarm upgrade` stops where the new program fails and the running one passes, so
-    /// beside a daemon that may be too old for these checks, they only warn.
+    /// beside a locked daemon, these checks only warn.
     pub(super) fn if_unreached(&self) -> Verdict {
         match self {
-            Self::Locked
-            | Self::Member(MemberFacts {
-                has_trials: false, ..
-            }) => Verdict::Warning,
+            Self::Locked => Verdict::Warning,
             Self::Absent | Self::Forbidden | Self::Mute(_) | Self::Alone | Self::Member(_) => Verdict::Failed,
         }
     }
@@ -91,10 +88,6 @@ impl DaemonFacts {
 pub(super) struct MemberFacts {
     /// Why the node takes no part in the cluster; empty if it does.
     pub(super) error: String,
-    /// Whether the version of the daemon lets this program try its paths to other hosts.
-    pub(super) has_trials: bool,
-    /// Whether the level of the cluster says that its upgrade to such a version has not ended. A worker does not know the level.
-    pub(super) may_have_old_peers: bool,
     /// The warnings of `rswarm info`.
     pub(super) warnings: Vec<String>,
     /// On a manager all nodes, or why it cannot list them. On a worker the managers.
@@ -561,8 +554,6 @@ mod tests {
             network: Some(Ok(Vec::new())),
             daemon: DaemonFacts::Member(MemberFacts {
                 error: String::new(),
-                has_trials: true,
-                may_have_old_peers: false,
                 warnings: Vec::new(),
                 nodes: Ok(vec![NodeFacts {
                     name: "h2 (192.0.2.2:2377)".into(),
@@ -640,10 +631,6 @@ mod tests {
             }),
             ("network", Verdict::Failed, |f| {
                 f.network = Some(Ok(vec!["firewalld".into()]))
-            }),
-            ("network", Verdict::Warning, |f| {
-                member(f).has_trials = false;
-                f.network = Some(Ok(vec!["FORWARD of table filter".into()]))
             }),
             ("AppArmor", Verdict::Warning, |f| {
                 f.apparmor = Some(Err("no parser".into()))

@@ -59,8 +59,6 @@ pub(super) async fn gather(socket: &Path) -> (DaemonFacts, Option<PathBuf>) {
                 None
             },
             proxy_problems: proxy_problems(channel).await,
-            has_trials: info.level_known >= model::Level::NARROW_PATHS.number(),
-            may_have_old_peers: (1..model::Level::NARROW_PATHS.number()).contains(&info.level),
             error: info.error,
             warnings: info.warnings,
         })

@@ -71,7 +71,7 @@ pub(super) async fn gather(socket: &Path, data_dir: Option<&Path>) -> (Facts, Tr
         facts.refused_forwarding = net::RefusedForwarding::of_host(&state_dir).unwrap_or_default();
         facts.docker_user = agent_worker::firewall_warning();
     }
-    if is_root && matches!(&facts.daemon, DaemonFacts::Member(member) if member.has_trials) {
+    if is_root && matches!(&facts.daemon, DaemonFacts::Member(_)) {
         let dataplane = DataplaneConfig::namespace_in(&state_dir);
         trials.paths = Some(net::try_paths(&dataplane).map_err(|e| chain(&e)));
     }

@@ -26,7 +26,7 @@ pub(super) fn judge(trials: &Trials, daemon: &DaemonFacts) -> Vec<Finding> {
         findings.push(bad("publishing", Verdict::Warning, detail, advice));
     }
     match &trials.paths {
-        Some(Ok(paths)) => findings.extend(overlay(paths, daemon)),
+        Some(Ok(paths)) => findings.extend(overlay(paths)),
         Some(Err(why)) => {
             let advice = "try a large request between containers of two nodes";
             findings.push(bad(
@@ -83,25 +83,18 @@ fn published(tried: &Result<(), String>, daemon: &DaemonFacts) -> Finding {
     bad("publishing", daemon.if_unreached(), why, advice)
 }
 
-/// One finding for each kind of loss. Paths are tried only beside a daemon whose own program fails at them too.
-fn overlay(paths: &[TriedPath], daemon: &DaemonFacts) -> Vec<Finding> {
+/// One finding for each kind of loss.
+fn overlay(paths: &[TriedPath]) -> Vec<Finding> {
     if !paths.is_empty() && paths.iter().all(|path| path.loss.is_none()) {
         let detail = "large packets and TCP reach each node whose tasks this host may contact";
         return vec![ok("overlay", detail)];
     }
-    // A healthy node of 0.7 does not answer the trial.
-    let is_unsure = matches!(daemon, DaemonFacts::Member(member) if member.may_have_old_peers);
-    let verdict = if is_unsure {
-        Verdict::Warning
-    } else {
-        Verdict::Failed
-    };
     let kinds = [
         (
             Loss::All,
             "no answer from",
             "if the host runs, open 4789/udp (or the port of --data-path-port) and 4790/udp between the hosts. A host behind NAT \
-             needs a VPN: see networking/vpn.md in the manual. A kernel without IPv6 never answers, nor does rswarm before 0.8 over a VPN",
+             needs a VPN: see networking/vpn.md in the manual. A kernel without IPv6 never answers",
         ),
         (
             Loss::Large,
@@ -111,7 +104,7 @@ fn overlay(paths: &[TriedPath], daemon: &DaemonFacts) -> Vec<Finding> {
         (
             Loss::Tcp,
             "pings pass, but no TCP, to",
-            "upgrade that node if it runs rswarm before 0.8. Otherwise turn off offloading on both hosts, as VMware needs: \
+            "turn off offloading on both hosts, as VMware needs: \
              `ethtool -K LINK tx-checksum-ip-generic off`",
         ),
     ];
@@ -133,7 +126,14 @@ fn overlay(paths: &[TriedPath], daemon: &DaemonFacts) -> Vec<Finding> {
             hosts.truncate(NAMED_MAX);
             hosts.push(format!("and {} more", count - NAMED_MAX));
         }
-        (count > 0).then(|| bad("overlay", verdict, format!("{what} {}", hosts.join(", ")), advice))
+        (count > 0).then(|| {
+            bad(
+                "overlay",
+                Verdict::Failed,
+                format!("{what} {}", hosts.join(", ")),
+                advice,
+            )
+        })
     };
     kinds.into_iter().filter_map(finding).collect()
 }
@@ -180,22 +180,6 @@ mod tests {
                 "{found:?}"
             );
         }
-    }
-
-    #[test]
-    fn a_peer_that_may_be_too_old_to_answer_is_no_failure() {
-        let daemon = DaemonFacts::Member(super::super::checks::MemberFacts {
-            error: String::new(),
-            has_trials: true,
-            may_have_old_peers: true,
-            warnings: Vec::new(),
-            nodes: Ok(Vec::new()),
-            proxy_problems: None,
-            problems: None,
-        });
-        let mut trials = Trials::default();
-        lose(&mut trials, Some(Loss::Tcp));
-        assert_eq!(judge(&trials, &daemon)[0].status, Verdict::Warning);
     }
 
     #[test]

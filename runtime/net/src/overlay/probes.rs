@@ -93,16 +93,6 @@ impl PeerProber {
         self.underlay.store(mtu, Ordering::Relaxed);
     }
 
-    /// Whether a path carries less than the MTU of its device.
-    pub(crate) fn is_narrow(&self, encrypted: bool) -> bool {
-        let path = if encrypted {
-            OverlayPath::Encrypted
-        } else {
-            OverlayPath::Plain
-        };
-        mtu::of_path(path, self.underlay.load(Ordering::Relaxed)) < mtu::DEVICE_MIN
-    }
-
     /// Sends probes, and returns the probes that were answered within the time limit.
     pub(crate) async fn probe(
         &self,

@@ -123,13 +123,6 @@ pub(crate) const HOST_GUARDED: &str = "guarded-ports";
 /// The addresses of the other hosts of the cluster.
 pub(crate) const HOST_PEERS: &str = "hosts";
 
-const FORMER_INNER: &str = "inner";
-const FORMER_TARGETS: &str = "targets";
-const FORMER_GUARDED: &str = "guarded";
-/// Copies that no rule uses: after a downgrade, 0.7 fills its table from them. Their ports fill a word, so `nft` shows them as addresses.
-/// [`HOST_CHOSEN_PORT`] has none, because a saved firewall with its former name would not load.
-pub(crate) const FORMER_SETS: [&str; 3] = [FORMER_INNER, FORMER_TARGETS, FORMER_GUARDED];
-
 /// The sets of the host's table of a family: the name and the parts of a key. Hosts
 /// reach each other over IPv4, so only the IPv4 table has a set of other hosts.
 pub(crate) const fn host_sets(family: Family) -> &'static [(&'static str, &'static [DataType])] {
@@ -143,9 +136,6 @@ pub(crate) const fn host_sets(family: Family) -> &'static [(&'static str, &'stat
             (HOST_GUARDED, &[Port]),
             (HOST_PEERS, &[Ipv4]),
             (HOST_CHOSEN_PORT, &[Port]),
-            (FORMER_INNER, &[Ipv4, Protocol, Port]),
-            (FORMER_TARGETS, &[Protocol, Port]),
-            (FORMER_GUARDED, &[Ipv4]),
         ],
         Family::V6 => &[
             (HOST_PORTS, &[Protocol, Port]),
@@ -153,47 +143,25 @@ pub(crate) const fn host_sets(family: Family) -> &'static [(&'static str, &'stat
             (HOST_INNER, &[Ipv6, Protocol, Port]),
             (HOST_TARGETS, &[Protocol, Port]),
             (HOST_GUARDED, &[Port]),
-            (FORMER_INNER, &[Ipv6, Protocol, Port]),
-            (FORMER_TARGETS, &[Protocol, Port]),
-            (FORMER_GUARDED, &[Ipv4]),
         ],
     }
 }
 
-/// The name of a set in versions in which a single port filled a word. A new layout needs a new name: after a downgrade, such a version
-/// skips a missing set of the IPv6 table, but fails at one that its elements do not fit.
+/// The name of a set in the table of a version before 0.8, in which a single port filled a word.
 pub(crate) fn former_name(set: &str) -> Option<&'static str> {
     match set {
-        HOST_INNER => Some(FORMER_INNER),
-        HOST_TARGETS => Some(FORMER_TARGETS),
-        HOST_GUARDED => Some(FORMER_GUARDED),
+        HOST_INNER => Some("inner"),
+        HOST_TARGETS => Some("targets"),
+        HOST_GUARDED => Some("guarded"),
         HOST_CHOSEN_PORT => Some("vxlan"),
         _ => None,
     }
-}
-
-/// The elements of [`FORMER_SETS`] for these elements of the host's sets.
-pub(crate) fn former_elements(host: &Elements) -> Elements {
-    let in_words = |bytes: &[u8]| {
-        let mut words = bytes.to_vec();
-        words.resize(bytes.len().next_multiple_of(4), 0);
-        words
-    };
-    let copies = host.iter().filter_map(|((family, set), elements)| {
-        let name = former_name(set).filter(|name| FORMER_SETS.contains(name))?;
-        let copy = elements
-            .iter()
-            .map(|(key, value)| (in_words(key), value.as_deref().map(in_words)));
-        Some(((*family, name), copy.collect::<SetElements>()))
-    });
-    copies.collect()
 }
 
 /// The type of the values, if a set of the host's table is a map.
 pub(super) fn host_value(set: &str) -> Option<DataType> {
     match set {
         HOST_INNER | HOST_TARGETS => Some(DataType::Port),
-        FORMER_INNER | FORMER_TARGETS => Some(DataType::Ipv4),
         _ => None,
     }
 }

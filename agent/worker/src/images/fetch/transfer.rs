@@ -147,9 +147,7 @@ pub(super) async fn describe(
 fn fault(status: &Status) -> SourceFault {
     match status.code() {
         Code::ResourceExhausted => SourceFault::Busy,
-        Code::NotFound | Code::FailedPrecondition | Code::OutOfRange | Code::Unimplemented => {
-            SourceFault::Lacks
-        }
+        Code::NotFound | Code::FailedPrecondition | Code::OutOfRange => SourceFault::Lacks,
         _ => SourceFault::Lost,
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use agent_core::Seen;
 use agent_core::listening::{SocketWatch, ports_of_service};
 use model::Timestamp;
-use model::object::{Listening, Task};
+use model::object::Task;
 use model::spec::Protocol;
 
 use super::Worker;
@@ -17,8 +17,6 @@ pub(super) struct TaskSockets {
     pub(super) watch: SocketWatch,
     /// The ports that the image exposes; `None`: it was not read yet.
     pub(super) exposed: Option<Vec<(Protocol, u16)>>,
-    /// Whether the managers have declared ports, which shows that they store the report.
-    is_asked: bool,
 }
 
 impl TaskSockets {
@@ -26,7 +24,6 @@ impl TaskSockets {
         Self {
             watch: SocketWatch::of(task),
             exposed: None,
-            is_asked: false,
         }
     }
 }
@@ -59,11 +56,6 @@ impl Worker {
     fn declare_ports(&mut self) {
         let of_service = ports_of_service(&self.task, &self.order.borrow().set).cloned();
         self.sockets.watch.knows_service = self.order.borrow().set.services.contains_key(&self.task.service);
-        let was_asked = std::mem::replace(&mut self.sockets.is_asked, of_service.is_some());
-        // The managers dropped the earlier report if their feature level was too low.
-        if self.sockets.is_asked && !was_asked && Listening::of(&self.task).is_none() {
-            self.reported = None;
-        }
         let published = self
             .task
             .host_ports

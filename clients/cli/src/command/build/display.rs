@@ -58,7 +58,6 @@ impl Display {
             Self::Lines => return render::progress(&event.status),
             Self::Steps { bars, steps } => (bars, steps),
         };
-        // An older daemon sends only lines of text.
         let Some(step) = &event.step else {
             if event.image_id.is_empty() {
                 drop(bars.println(crate::terminal_text::escape(&event.status)));

@@ -118,8 +118,7 @@ fn dockerfile_path(folder: &Path, file: Option<&Path>) -> Result<PathBuf, Fail> 
     Ok(if file.exists() { file.to_owned() } else { inside })
 }
 
-/// Returns the path of a Dockerfile relative to the build context. Errors show it, and older daemons use it to find the
-/// file.
+/// Returns the path of a Dockerfile relative to the build context. Errors show it.
 fn relative(folder: &Path, file: &Path) -> String {
     let real = |path: &Path| path.canonicalize().unwrap_or_else(|_| path.to_owned());
     let file_folder = real(

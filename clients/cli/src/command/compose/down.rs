@@ -207,9 +207,7 @@ pub(crate) async fn run(
     } else if only_stops {
         keep_without_files(client, &stop(client, &removed, args.timeout).await?).await?;
     } else {
-        if let Some(text) = stack::timeout_warning(client, args.timeout).await? {
-            render::warn(&text);
-        } else if stops_first && project.may_deploy {
+        if stops_first && project.may_deploy {
             stop(client, &removed, args.timeout).await?;
         }
         if is_last {

@@ -382,7 +382,6 @@ async fn without_earlier_failures<'a>(
     if own.is_empty() || !idle.iter().any(has_failed) {
         return Ok(members.to_vec());
     }
-    // An older daemon shows no record, and has no passed hooks.
     if let Ok(Object::Stack(record)) = client.get(Kind::Stack, &project.name).await {
         idle.retain(|job| !record.passed_hooks.contains(&job.service.spec.name));
     }

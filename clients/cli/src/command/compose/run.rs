@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use client::detach_keys::DetachKeys;
 use client::stack::{self, DeployAttempts, FoundProject, Machine, NoMessages, ProjectOptions, Start};
-use model::Level;
 use model::compose_names::CONTAINER_NAME_LABEL;
 use model::object::Service;
 use model::spec::{NAME_MAX, STACK_LABEL, ServiceSpec};
@@ -121,12 +120,6 @@ pub(super) async fn run(
     mut options: ProjectOptions,
     mut args: ComposeRunArgs,
 ) -> Result<u8, Fail> {
-    let (info, needed) = (client.info().await?, Level::ONE_OFFS.number());
-    if info.manager && (1..needed).contains(&info.level) {
-        return Err(Fail::new(format!(
-            "E_LEVEL: compose run needs a cluster of feature level {needed}: upgrade all hosts, and raise the level with `rswarm swarm update --level newest`"
-        )));
-    }
     let key = args.words.remove(0);
     options.selection.keys.push(key.clone());
     options.selection.no_deps = args.no_deps;
@@ -137,7 +130,7 @@ pub(super) async fn run(
         is_unrelated = project.may_be_unrelated() && !project.compose.service_names().contains(&key);
         (project.compose.volume_names(&project.name), project.name)
     });
-    if info.manager && args.stand_in.is_none() {
+    if args.stand_in.is_none() && client.info().await?.manager {
         let name = match &named {
             Ok((_, name)) => name.clone(),
             Err(unread) => (options.name.clone()).ok_or_else(|| Fail::new(unread.error.to_string()))?,
@@ -437,9 +430,7 @@ pub(super) async fn is_followed(client: &Client, name: String) -> Result<bool, F
     };
     match client.follows().list_follows(request).await {
         Ok(_) => Ok(true),
-        Err(status) if matches!(status.code(), tonic::Code::NotFound | tonic::Code::Unimplemented) => {
-            Ok(false)
-        }
+        Err(status) if status.code() == tonic::Code::NotFound => Ok(false),
         Err(status) => Err(status.into()),
     }
 }

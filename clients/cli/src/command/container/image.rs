@@ -101,12 +101,7 @@ impl ImageFlags {
                 auth: auth.clone(),
                 ..ResolveImageRequest::default()
             };
-            let found = match host.resolve_image(request).await {
-                Ok(reply) => reply.into_inner(),
-                // An older node cannot resolve names.
-                Err(status) if status.code() == Code::Unimplemented => return Ok(()),
-                Err(status) => return Err(status.into()),
-            };
+            let found = host.resolve_image(request).await?.into_inner();
             if found.digest.is_empty() && found.is_known {
                 return if is_shared {
                     Ok(())

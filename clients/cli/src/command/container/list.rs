@@ -7,7 +7,7 @@ use client::time;
 use model::Timestamp;
 use model::spec::ImageRef;
 use model::units::rough_duration;
-use proto::host::{Container, DiskUseRequest, ListContainersReply, ListContainersRequest, ListImagesRequest};
+use proto::host::{Container, DiskUseRequest, ListContainersRequest, ListImagesRequest};
 use serde_json::{Value, json};
 
 use super::ports;
@@ -52,18 +52,10 @@ pub(crate) async fn ps(client: &Client, args: PsArgs) -> Result<u8, Fail> {
     let mut host = client.host_of(node);
     let limit = args.limit();
     let (all, filters) = (args.all || limit.is_some(), filters::read(&args.list.filter)?);
-    let request = |all| ListContainersRequest {
-        all,
-        filters: filters.clone(),
-    };
-    let mut reply = host.list_containers(request(all)).await?;
-    if filters::were_ignored(&reply) && !all {
-        // Filters can name any container.
-        reply = host.list_containers(request(true)).await?;
-    }
-    let rule =
-        |r: &mut ListContainersReply| select::containers::keep(&mut r.containers, all, &filters, &|_| None);
-    let mut containers = filters::applied(reply, rule)?.containers;
+    let reply = host
+        .list_containers(ListContainersRequest { all, filters })
+        .await?;
+    let mut containers = reply.into_inner().containers;
     containers.sort_by_key(|c| std::cmp::Reverse(c.created_at_ms));
     containers.truncate(limit.unwrap_or(usize::MAX));
     let with_size = args.size || args.list.format.as_ref().is_some_and(|f| f.contains(".Size"));

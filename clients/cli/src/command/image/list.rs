@@ -55,11 +55,11 @@ fn time(at_ms: u64) -> String {
 pub(crate) async fn images(client: &Client, args: ImagesArgs) -> Result<u8, Fail> {
     let name = args.name.iter().map(|name| format!("reference={name}"));
     let filters = filters::read(&name.chain(args.list.filter.clone()).collect::<Vec<_>>())?;
-    let request = w::ListImagesRequest {
-        filters: filters.clone(),
-    };
-    let reply = client.host().list_images(request).await?;
-    let mut images = filters::applied(reply, |r| select::images::keep(&mut r.images, &filters))?.images;
+    let reply = client
+        .host()
+        .list_images(w::ListImagesRequest { filters })
+        .await?;
+    let mut images = reply.into_inner().images;
     images.sort_by_key(|image| std::cmp::Reverse(image.created_at_ms));
     let mut rows = Vec::new();
     for image in &images {

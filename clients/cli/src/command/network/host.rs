@@ -63,17 +63,10 @@ pub(super) fn is_elsewhere(error: &Fail) -> bool {
 /// The networks of a host that match the filters.
 pub(crate) async fn list(host: &mut RemoteHost, filters: &[String]) -> Result<Vec<HostNetwork>, Fail> {
     let filters = filters::read(filters)?;
-    let request = ListHostNetworksRequest {
-        filters: filters.clone(),
-    };
-    match host.list_host_networks(request).await {
-        Ok(reply) => {
-            Ok(filters::applied(reply, |r| select::networks::keep(&mut r.networks, &filters))?.networks)
-        }
-        // An older host has only networks of the cluster.
-        Err(status) if status.code() == Code::Unimplemented => Ok(Vec::new()),
-        Err(status) => Err(status.into()),
-    }
+    let reply = host
+        .list_host_networks(ListHostNetworksRequest { filters })
+        .await?;
+    Ok(reply.into_inner().networks)
 }
 
 /// A row of `network ls`.

@@ -79,10 +79,6 @@ pub(crate) async fn deploy(
     if args.preview.dry_run {
         return preview(client, project, &args.change, args.preview.output()).await;
     }
-    args.budget.check(client).await?;
-    if args.atomic {
-        super::atomic::require_results(client, "--atomic").await?;
-    }
     args.waiting.detach &= !(args.wait || args.atomic);
     let attempt =
         async |attempts: &mut DeployAttempts| try_deploy(client, project.clone(), &args, attempts).await;

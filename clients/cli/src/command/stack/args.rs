@@ -237,7 +237,7 @@ pub(crate) struct ChangeArgs {
     #[arg(long)]
     strict: bool,
     /// Let a stack change between Swarm's dialect, which `stack deploy` uses, and Compose's; some values may change
-    #[arg(long = "change-dialect", alias = "change-reading")]
+    #[arg(long = "change-dialect")]
     change_reading: bool,
     /// Deploy a Compose project from this folder although its data is in another folder or on another node, or another project has its name
     #[arg(long)]

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use client::stack::{results, wait_for_result};
-use model::Level;
 use model::object::{DeployRecord, DeployResult};
 use tokio::time::sleep;
 
@@ -15,17 +14,6 @@ use crate::render;
 const ASK_EVERY: Duration = Duration::from_millis(250);
 /// Time in which the wait for the services can show the failed task and its log.
 const EXPLANATION_MAX: Duration = Duration::from_secs(2);
-
-/// Refuses an option that needs the results of deploys. An older daemon would ignore it.
-pub(super) async fn require_results(client: &Client, option: &str) -> Result<(), Fail> {
-    let (info, needed) = (client.info().await?, Level::DEPLOY_RESULTS);
-    if info.level_known < needed.number() || (1..needed.number()).contains(&info.level) {
-        return Err(Fail::new(format!(
-            "E_LEVEL: {option} needs feature level {needed}: upgrade all hosts, and run `rswarm swarm update --level newest`"
-        )));
-    }
-    Ok(())
-}
 
 /// Waits until the leader has decided about the way back, or the deploy waits for a user. After the command's own time, it waits
 /// only for a leader that has a limit too.

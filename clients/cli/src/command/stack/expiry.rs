@@ -44,7 +44,6 @@ impl ExpiryArgs {
             return Ok(birth_of(client, stack).await);
         }
         let Some(expires) = self.expires else { return Ok(0) };
-        super::atomic::require_results(client, "--expires").await?;
         if is_dry_run {
             return Ok(birth_of(client, stack).await);
         }
@@ -57,7 +56,7 @@ impl ExpiryArgs {
     }
 }
 
-/// The birth of a stack; 0 if it lasts. Also 0 without an answer, as from an older manager: the leader refuses a wrong birth.
+/// The birth of a stack; 0 if it lasts. Also 0 without an answer: the leader refuses a wrong birth.
 pub(crate) async fn birth_of(client: &Client, stack: &str) -> u64 {
     birth_in(&transients(client).await.unwrap_or_default(), stack)
 }

@@ -6,10 +6,10 @@ use std::time::{Duration, Instant};
 
 use client::stack::label;
 use client::time;
-use model::object::{Follow, FollowChange, FollowOption};
+use model::Timestamp;
+use model::object::Follow;
 use model::spec::Reading;
 use model::units::format_duration;
-use model::{Level, Timestamp};
 use proto::control::{
     AgeRecipientRequest, Change, DeployStackReply, FollowStackRequest, FollowVerb, ListFollowsRequest,
     StackChange, SteerFollowRequest,
@@ -126,9 +126,6 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
             render::line(of.name);
         }
         Command::Recipient { stack, children } => {
-            if children {
-                super::atomic::require_results(client, "--children").await?;
-            }
             let reply = client
                 .follows()
                 .age_recipient(AgeRecipientRequest {
@@ -143,20 +140,7 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
 }
 
 pub(super) async fn follow(client: &Client, args: FollowArgs) -> Result<u8, Fail> {
-    let (wanted, mut change) = args.wish()?;
-    if change.replaced.contains(&FollowOption::Atomic)
-        && let Err(error) = super::atomic::require_results(client, "--atomic").await
-    {
-        if wanted.repository.as_ref().is_some_and(|own| own.is_atomic) || error.code.is_some() {
-            return Err(error);
-        }
-        // `--unset all` must not name an option that the leader does not know.
-        change.replaced.remove(&FollowOption::Atomic);
-    }
-    if change.replaced.contains(&FollowOption::Branches) {
-        super::atomic::require_results(client, "--branches").await?;
-    }
-    check_leader_keeps(client, &wanted, &change).await?;
+    let (wanted, change) = args.wish()?;
     let request = FollowStackRequest {
         stack: wanted.name.clone(),
         repository: wanted.repository.as_ref().map(Into::into),
@@ -182,38 +166,6 @@ pub(super) async fn follow(client: &Client, args: FollowArgs) -> Result<u8, Fail
         Ok::<(), Fail>(())
     };
     ask_and_wait(client, &of, &Follow::default(), ask, args.wait).await
-}
-
-/// Refuses a command whose stack would lose options, because a manager of an earlier release replaces them all.
-async fn check_leader_keeps(client: &Client, wanted: &Follow, change: &FollowChange) -> Result<(), Fail> {
-    let managers = client.nodes(&["role=manager".into()]).await?;
-    if change.replaced.contains(&FollowOption::Dialect)
-        && managers
-            .iter()
-            .any(|(node, _)| node.description.level < Level::FOLLOWED_DIALECT)
-    {
-        return Err(Fail::new(
-            "E_LEVEL: a manager is too old for --dialect: upgrade all hosts, and run `rswarm swarm update --level newest`",
-        ));
-    }
-    let Some((older, _)) = managers
-        .iter()
-        .find(|(node, _)| node.description.level == Level::FOLLOW)
-    else {
-        return Ok(());
-    };
-    let all = read(client, &FollowName::default()).await?;
-    let own = all.iter().filter(|(old, ..)| old.subject() == wanted.subject());
-    let mut kept = own.flat_map(|(old, ..)| change.complete(&mut wanted.clone(), old));
-    match kept.find(|option| *option != FollowOption::KnownHosts) {
-        Some(option) => Err(Fail::new(format!(
-            "E_LEVEL: the rswarm on {} cannot keep the option `{}` of {}: repeat the URL and all options, or upgrade the managers",
-            older.description.hostname,
-            option.name(),
-            wanted.subject()
-        ))),
-        None => Ok(()),
-    }
 }
 
 pub(super) async fn unfollow(client: &Client, name: String, purge: bool) -> Result<(), Fail> {

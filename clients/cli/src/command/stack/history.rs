@@ -10,7 +10,6 @@ use proto::control::{
     StackHistoryRequest, StackRevisionSummary,
 };
 use serde_json::{Value, json};
-use tonic::{Code, Status};
 
 use super::outcome::{self, Before};
 use super::preview::{self, CHANGES, Output, PreviewArgs};
@@ -80,22 +79,12 @@ fn parse_target(text: &str) -> Result<RollbackGoal, &'static str> {
 }
 
 async fn last_good(client: &Client, stack: &str) -> Result<u64, Fail> {
-    super::atomic::require_results(client, "--to good").await?;
     match revisions(client, stack, None).await?.good {
         0 => Err(Fail::new(format!(
-            "stack {stack} was not changed, because its history has no deploy that succeeded before the present version (revisions from before feature level 8 have no result, and do not count): choose a revision from `rswarm stack history {stack}` with --to"
+            "stack {stack} was not changed, because its history has no deploy that succeeded before the present version (revisions from before version 0.8 have no result, and do not count): choose a revision from `rswarm stack history {stack}` with --to"
         ))),
         number => Ok(number),
     }
-}
-
-fn failed(status: Status) -> Fail {
-    if status.code() == Code::Unimplemented {
-        return Fail::new(
-            "this daemon or the leader is too old to keep the history of stacks: upgrade rswarm on this host and on the managers",
-        );
-    }
-    status.into()
 }
 
 fn point_at(text: &str) -> Result<StackPoint, Fail> {
@@ -108,7 +97,7 @@ async fn revisions(client: &Client, stack: &str, to: Option<StackPoint>) -> Resu
         namespace: stack.to_owned(),
         to: to.map(Into::into),
     };
-    Ok((client.control().stack_history(request).await.map_err(failed)?).into_inner())
+    Ok(client.control().stack_history(request).await?.into_inner())
 }
 
 pub(crate) async fn history(client: &Client, args: &HistoryArgs) -> Result<(), Fail> {
@@ -177,7 +166,6 @@ fn row(revision: &StackRevisionSummary, is_whole: bool) -> Value {
     let dialect = Reading::from(revision.reading()).as_str();
     let changes = client::status::stack_changes(revision);
     let summary = match (revision.phrases.join(", "), revision.more_changes) {
-        // A daemon before level 8 sends no phrases.
         (text, _) if text.is_empty() => changes.clone(),
         (text, 0) => text,
         (text, more) => format!("{text}, {more} more"),
@@ -198,7 +186,6 @@ fn row(revision: &StackRevisionSummary, is_whole: bool) -> Value {
         "Origin": revision.origin,
         "Commit": render::short(&revision.commit, is_whole),
         "Dialect": dialect,
-        // Templates for earlier releases use this name.
         "Reading": dialect,
         "Changes": if is_whole { changes } else { render::shorten(&changes, CHANGES_MAX) },
         "KeptUntil": revision.kept_until_ms.map(|ms| Timestamp(ms).rfc3339()),
@@ -249,9 +236,8 @@ pub(crate) async fn rollback(client: &Client, args: &RollbackArgs) -> Result<u8,
     if args.preview.dry_run {
         return preview::rollback(client, request, &args.preview.output()).await;
     }
-    args.budget.check(client).await?;
     let mut before = Before::read(client, stack).await?;
-    let reply = (client.control().rollback_stack(request).await.map_err(failed)?).into_inner();
+    let reply = client.control().rollback_stack(request).await?.into_inner();
     if let Some(target) = target {
         before.reading = target.reading().into();
         let is_same = reply.changes.iter().all(|c| c.change() == Change::Unchanged);
@@ -329,7 +315,7 @@ impl Comparison {
             point: Some(point.into()),
             with_present,
         };
-        let reply = (client.control().compare_stack(request).await.map_err(failed)?).into_inner();
+        let reply = client.control().compare_stack(request).await?.into_inner();
         let objects = reply.objects.into_iter().map(ComparedObject::new);
         Ok(Self {
             revision: reply.revision.unwrap_or_default(),

@@ -121,14 +121,7 @@ async fn plan(client: &Client, subject: Subject, survive: Option<String>) -> Res
         subject: Some(subject),
         survive,
     };
-    let plan = match client.control().plan_stack(request).await {
-        Err(status) if status.code() == tonic::Code::Unimplemented => {
-            return Err(Fail::new(
-                "this daemon or the leader is too old to plan a stack: upgrade rswarm on this host and on the managers",
-            ));
-        }
-        reply => reply?.into_inner(),
-    };
+    let plan = client.control().plan_stack(request).await?.into_inner();
     (plan.warnings.iter()).for_each(|warning| render::progress(&format!("Warning: {warning}")));
     Ok(plan)
 }

@@ -4,13 +4,12 @@ use std::ops::ControlFlow;
 use std::time::Duration;
 
 use client::stack::{label, results, wait_for_result};
-use model::Level;
 use model::object::{DeployRecord, DeployStage};
-use proto::control::{Change, DeployStackReply, DeployStackRequest, GetReleaseRequest, StackChange};
+use proto::control::{Change, DeployStackReply, DeployStackRequest, StackChange};
 use proto::types::Kind;
 
+use super::atomic;
 use super::outcome::{self, Before};
-use super::{atomic, two_phases};
 use crate::client::{Client, Fail};
 use crate::command::service_flags::Wait;
 use crate::progress::{FAILED, INTERRUPTED, TIMED_OUT, own_change};
@@ -18,20 +17,6 @@ use crate::render;
 
 /// Longest wait for the leader to store a failure that the command has seen.
 const FAILURE_LAG: Duration = Duration::from_secs(2);
-
-async fn leader_takes_steps(client: &Client, stack: &str) -> Result<bool, Fail> {
-    // A host that is no manager may not know the level.
-    let level = client.info().await?.level;
-    if level > 0 {
-        return Ok(level >= Level::DEPLOY_STEPS.number());
-    }
-    let request = GetReleaseRequest {
-        namespace: stack.to_owned(),
-        ..GetReleaseRequest::default()
-    };
-    let reply = client.control().get_release(request).await?;
-    Ok(reply.into_inner().takes_steps)
-}
 
 /// Sends a request, and waits for its last step. Returns the changes that are yet to be shown, or the exit code of its hooks.
 pub(super) async fn send(
@@ -42,9 +27,6 @@ pub(super) async fn send(
 ) -> Result<ControlFlow<u8, DeployStackReply>, Fail> {
     let release = request.stack.as_ref().and_then(|stack| stack.release.as_ref());
     let has_hooks = release.is_some_and(|release| !release.deploy_hooks.is_empty());
-    if has_hooks && !leader_takes_steps(client, &before.name).await? {
-        return two_phases::send(client, request, before, wait).await;
-    }
     let mut reply = client.control().deploy_stack(request).await?.into_inner();
     if !has_hooks {
         return Ok(ControlFlow::Continue(reply));

@@ -134,7 +134,7 @@ async fn remove_one(
     volume: Option<&ClusterVolume>,
     force: bool,
 ) -> Result<(), Fail> {
-    let problems = match client::stack::remove_from_cluster(client, name, volume).await {
+    let problems = match client::stack::remove_from_cluster(client, name).await {
         Err(status) if status.code() == tonic::Code::NotFound && (force || volume.is_some()) => {
             // A listed volume still has files.
             let Some(volume) = volume else { return Ok(()) };

@@ -471,18 +471,6 @@ fn reason_to_skip(volume: &ClusterVolume) -> Option<String> {
             anyway.unwrap_or_default()
         ));
     }
-    // A manager of an earlier release compares no ages.
-    if let Some(copy) = details.filter(|_| newer.is_none()).and_then(|details| {
-        details
-            .copies
-            .iter()
-            .find(|copy| copy.is_standby && copy.lag_ms.is_some())
-    }) {
-        return Some(format!(
-            "volume {name} has a standby on {}: use `rswarm volume promote {name} --accept-loss`",
-            copy.node
-        ));
-    }
     details.is_none_or(|details| !details.has_backups).then(|| {
         format!("volume {name} has no backups: use `rswarm volume adopt {name} NODE` if a node has its files, or `rswarm volume reset {name}`")
     })

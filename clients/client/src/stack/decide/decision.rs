@@ -4,15 +4,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use deploy::Converted;
+use model::NodeId;
 use model::spec::{NetworkSpec, Reading, ServiceSpec, StackOrigin, StackSource, StackSpec};
-use model::{Level, NodeId};
-use proto::control::Info;
 
 use super::convert::ProjectDraft;
 use super::options::DeployOptions;
 use super::view::{ClusterView, Halt};
 use super::{
-    builds, external_networks, folders, host_paths, left_out, levels, manifest_gaps, new_folders, takeover,
+    builds, external_networks, folders, host_paths, left_out, manifest_gaps, new_folders, takeover,
     unnamed_workloads, volumes,
 };
 use crate::stack::frontend::{Messages, StackError};
@@ -80,14 +79,12 @@ pub(crate) fn decide(
         only_scaled = select(project, draft, options, &stored, out, &mut converted)?;
     }
     let stack = &mut converted.stack;
-    levels::write_suspensions(&view.info, &mut stack.services);
     let reached = left_out::reached(&stored, stack, job.as_ref());
     left_out::check(project, &reached, &stack.services, options.prune, out)?;
-    levels::check_level(&view.info, stack, options)?;
     stack.source = Some(draft.source.clone());
     if is_compose {
         if stored.is_empty() {
-            check_link(out, &view.info, view.source.as_ref(), draft.link_advice.clone())?;
+            check_link(out, view.source.as_ref(), draft.link_advice.clone())?;
         }
         takeover::add_facts(
             view,
@@ -103,18 +100,13 @@ pub(crate) fn decide(
     let may_replace =
         is_compose && !project.is_commit() && !matches!(draft.source.origin, StackOrigin::Console);
     let bridges = external_networks::bridges(view, &stack.external_networks, may_replace)?;
-    levels::write_jobs(view, &mut stack.services)?;
     if is_compose {
-        if let Some(text) = options.stop_timeout.and(levels::timeout_warning(&view.info)) {
-            out.warn(text);
-        }
-        levels::keep_restarts(view, out, stack)?;
         stack.changes_origin = options.change_origin;
         let empty = volumes::empty_volumes(view, stack, &earlier)?;
         stack.facts.get_or_insert_default().empty = empty;
         folders::add_facts(view, out, stack, &earlier)?;
         // The advice to create a missing external volume would hide its data in Docker.
-        if !levels::has_data_elsewhere(&view.info, stack, options)? {
+        if !has_data_elsewhere(stack, options) {
             volumes::check_external(view, out, &stack.services, &project.compose.external_volumes())?;
         }
     }
@@ -127,6 +119,12 @@ pub(crate) fn decide(
         settled,
         earlier,
     })
+}
+
+/// Whether the planner will refuse a deploy for data that lies elsewhere.
+pub(crate) fn has_data_elsewhere(stack: &StackSpec, options: &DeployOptions) -> bool {
+    let mut facts = stack.facts.iter().filter(|_| !options.start_empty);
+    facts.any(|facts| facts.reasons_against_empty_start().into_iter().next().is_some())
 }
 
 fn warn_of_large_release(out: &impl Messages, stack: &StackSpec) {
@@ -185,12 +183,11 @@ fn select(
 /// Refuses a new stack that is named after the target of a link. A removed stack may return under such a name.
 fn check_link(
     out: &impl Messages,
-    info: &Info,
     known: Option<&StackSource>,
     advice: Option<String>,
 ) -> Result<(), StackError> {
     let Some(advice) = advice else { return Ok(()) };
-    if info.level >= Level::SOURCES.number() && known.is_none() {
+    if known.is_none() {
         return Err(StackError::Refused(format!("nothing was deployed: {advice}")));
     }
     out.warn(&advice);

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use deploy::ProjectNode;
 use model::object::{Meta, Service};
 use model::spec::{Reading, StackOrigin};
-use model::{Level, NodeId, ServiceId};
+use model::{NodeId, ServiceId};
 
 use super::convert::{ProjectDraft, check};
 use super::decision::{DeployDecision, decide};
@@ -33,7 +33,6 @@ fn answer(view: &mut ClusterView, question: ViewQuestion) -> Option<&'static str
     match question {
         ViewQuestion::Nodes => view.nodes = Some(Vec::new()),
         ViewQuestion::Volumes => view.volumes = Some(Vec::new()),
-        ViewQuestion::LeaderLevel => view.leader_level = Some(Some(Level::OURS)),
         ViewQuestion::Folders(paths) => {
             view.folders
                 .extend(paths.into_iter().map(|path| (path, MountedFolder::default())));
@@ -103,7 +102,6 @@ fn up_from(
         ..DeployOptions::default()
     };
     let (mut view, mut mounts) = (ClusterView::default(), Vec::new());
-    view.info.level = Level::OURS.number();
     view.source = last.and_then(|last| last.converted.stack.source.as_deref().cloned());
     for spec in last.iter().flat_map(|last| &last.converted.stack.services) {
         mounts.extend(spec.task.mounts().cloned());

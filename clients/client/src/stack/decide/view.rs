@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use model::object::{Node, Service, Task};
 use model::spec::{ServiceSpec, StackSource};
-use model::{Level, NodeId, ServiceId};
+use model::{NodeId, ServiceId};
 use proto::control::Info;
 use proto::host::{Container, Volume};
 
@@ -35,8 +35,6 @@ pub(crate) struct ClusterView {
     pub networks: Option<Vec<String>>,
     pub volumes: Option<Vec<String>>,
     pub reported: BTreeSet<String>,
-    pub leader_level: Option<Option<Level>>,
-    pub managers_know_restarts: Option<bool>,
     pub host_networks: Option<BTreeMap<String, HostBridge>>,
     pub node_volumes: Option<Vec<NodeVolumeList>>,
     pub compose: Option<Vec<ComposeAnswer>>,
@@ -61,9 +59,6 @@ pub(crate) enum ViewQuestion {
     Volumes,
     /// The answer comes when the managers know these volumes. Only then do tasks go to their data.
     Reported(BTreeSet<String>),
-    LeaderLevel,
-    /// Whether all managers know [`Level::UNWRITTEN_RESTART`].
-    ManagersKnowRestarts,
 
     // For the nodes.
     /// Which of these networks are bridges for the single containers of the called host.

@@ -284,7 +284,7 @@ impl ProjectTexts {
                     out.note(&format!("Keeping the values of chart {}; --reset-values drops them", chart.name));
                 }
                 None if known.past_of(&chart.name) == ChartPast::Unknown => out.warn(&format!(
-                    "the values of the last deploy of stack {stack} are not stored, because an older rswarm or a cluster below feature level 7 has made it. This deploy has only those that you give now"
+                    "the values of the last deploy of stack {stack} are not stored, because rswarm before 0.7 has made it. This deploy has only those that you give now"
                 )),
                 Some(_) | None => {}
             }

@@ -44,7 +44,7 @@ pub(crate) struct NextRelease {
     versions: BTreeMap<String, String>,
     /// Whether the release counts as new even if nothing differs, as each `helm upgrade` does.
     is_new_revision: bool,
-    /// Whether the hooks run before the rest is deployed. For a commit, only the leader can see to that.
+    /// Whether the hooks run before the rest is deployed.
     has_phases: bool,
     /// Whether the deploy removes all that its files lack.
     pub(crate) is_whole: bool,
@@ -83,7 +83,7 @@ impl NextRelease {
     pub(crate) fn new(known: KnownRelease, inputs: ReleaseInputs<'_>) -> Self {
         let mut next = Self::without(known, |_| false);
         next.is_new_revision = !inputs.charts.is_empty() && !inputs.machine.is_commit();
-        next.has_phases = next.known.is_installed && (next.known.takes_steps || !inputs.machine.is_commit());
+        next.has_phases = next.known.is_installed;
         next.is_whole = inputs.is_whole;
         next.sources = [inputs.files.to_vec(), inputs.files.to_vec()];
         let mut stored = [next.content.objects.clone(), next.content.objects.clone()];

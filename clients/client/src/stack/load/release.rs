@@ -7,7 +7,6 @@ use std::io::{Read, Write};
 
 use deploy::Source;
 use deploy::kubernetes::{StoredObject, objects_of};
-use model::Level;
 use model::spec::{Release, ReleaseContent};
 use proto::control::{GetReleaseReply, GetReleaseRequest};
 use serde::{Deserialize, Serialize};
@@ -66,12 +65,10 @@ pub(crate) struct KnownRelease {
     pub(crate) is_stored: bool,
     /// Whether the next deploy is an upgrade.
     pub(crate) is_installed: bool,
-    /// Whether the leader takes the steps of an upgrade.
-    pub(crate) takes_steps: bool,
     pub(crate) release: Release,
     /// The index of the log before the release was read; absent: none was read.
     pub(crate) index: Option<u64>,
-    /// The names of the services whose manifests are not stored: an older rswarm, a cluster below level 7 or a stack file has made them.
+    /// The names of the services whose manifests are not stored: a stack file, or rswarm before 0.7, has made them.
     pub(crate) unlisted: BTreeSet<String>,
     /// The content of the release. Its Secrets have the present values, and its values are those in force.
     pub(crate) content: StoredManifests,
@@ -96,8 +93,7 @@ impl KnownRelease {
     where
         E: CallError + From<StackError>,
     {
-        let info = client.info().await?;
-        if !info.active {
+        if !client.info().await?.active {
             return Ok(Self {
                 is_stored: true,
                 ..Self::default()
@@ -108,14 +104,8 @@ impl KnownRelease {
             namespace: stack.to_owned(),
             ..GetReleaseRequest::default()
         };
-        let reply = match client.control().get_release(request).await {
-            Err(status) if status.code() == tonic::Code::Unimplemented => GetReleaseReply {
-                is_installed: !services.is_empty(),
-                ..GetReleaseReply::default()
-            },
-            reply => client.reply(reply).await?,
-        };
-        let mut known = Self::of(stack, reply, info.level >= Level::RELEASES.number())?;
+        let reply = client.control().get_release(request).await;
+        let mut known = Self::of(stack, client.reply(reply).await?)?;
         known.index = Some(index);
         let own = services.iter().filter(|own| own.spec.one_off_of().is_none());
         let names = own.map(|service| &service.spec.name);
@@ -126,7 +116,7 @@ impl KnownRelease {
         Ok(known)
     }
 
-    pub(crate) fn of(stack: &str, reply: GetReleaseReply, is_stored: bool) -> Result<Self, StackError> {
+    pub(crate) fn of(stack: &str, reply: GetReleaseReply) -> Result<Self, StackError> {
         let release = Release::from(reply.release.unwrap_or_default());
         let mut content = StoredManifests::decode(&release.content).map_err(|why| {
             StackError::Refused(format!(
@@ -141,9 +131,8 @@ impl KnownRelease {
         set_passwords(&mut content.objects, (stack, &release.parts), passwords.clone());
         Ok(Self {
             index: None,
-            is_stored,
+            is_stored: true,
             is_installed: reply.is_installed,
-            takes_steps: reply.takes_steps,
             release,
             unlisted: BTreeSet::new(),
             content,

@@ -3,8 +3,6 @@
 use std::cell::Cell;
 use std::collections::BTreeSet;
 
-use model::Level;
-
 use super::folder_facts::earlier_folder;
 use super::node_volumes::{cluster_volumes, node_volumes, wait_until_known};
 use super::takeover::{COMPARISON_LIMIT, ask_hosts, ask_own_sockets};
@@ -99,10 +97,6 @@ where
             let awaited = BTreeSet::from_iter(names.iter().map(String::as_str));
             wait_until_known(client, awaited).await?;
             view.reported.extend(names);
-        }
-        ViewQuestion::LeaderLevel => view.leader_level = Some(client.leader_level().await),
-        ViewQuestion::ManagersKnowRestarts => {
-            view.managers_know_restarts = Some(client.all_managers_know(Level::UNWRITTEN_RESTART).await?);
         }
         ViewQuestion::HostNetworks(names) => {
             view.host_networks = Some(crate::bridges::list(client, &names).await);

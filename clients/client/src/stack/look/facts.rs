@@ -4,14 +4,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures::future::OptionFuture;
-use model::Level;
 use model::object::Service;
 use model::spec::{Reading, StackSource};
 use proto::control::{GetReleaseRequest, GetStackSourceRequest, Info};
 
 use crate::calls::{CallError, Client};
 use crate::stack::decide::manifest_gaps::found_secrets;
-use crate::stack::frontend::{Frontend, StackError};
+use crate::stack::frontend::StackError;
 use crate::stack::load::project::LoadedProject;
 use crate::stack::load::selection::Start;
 
@@ -50,11 +49,10 @@ pub(crate) async fn read<E: CallError + From<StackError>>(
     );
     let listed_at = deployed.as_ref().map_or(0, |(_, index)| *index);
     let deployed = deployed.map(|(services, _)| services);
-    let has_sources = deployed.is_ok()
-        && info
-            .as_ref()
-            .is_ok_and(|info| info.level >= Level::SOURCES.number());
-    let source = source.filter(|_| has_sources).transpose()?.flatten();
+    let source = source
+        .filter(|_| deployed.is_ok() && info.is_ok())
+        .transpose()?
+        .flatten();
     // After an error, only a host without a cluster, and so without secrets, goes on.
     let services = deployed.as_deref().ok();
     if let Some(services) = services {
@@ -78,20 +76,12 @@ pub(crate) async fn read<E: CallError + From<StackError>>(
 }
 
 /// Asks which jobs have outlived their times to live. The deploy must know it early, because those get new images and secrets.
-pub(crate) async fn expired_jobs<F: Frontend>(
-    client: &Client<F::Error>,
-    frontend: &F,
-    info: &Info,
+pub(crate) async fn expired_jobs<E: CallError>(
+    client: &Client<E>,
     stack: &str,
     job_ttl_seconds: BTreeMap<String, u64>,
-) -> Result<Vec<String>, F::Error> {
-    let needed = Level::EXPIRED_JOBS.number();
-    if job_ttl_seconds.is_empty() || info.level < needed {
-        for name in job_ttl_seconds.keys() {
-            frontend.warn(&format!(
-                "job {name}: ttlSecondsAfterFinished has no effect below feature level {needed}. `rswarm up --force-recreate SERVICE` repeats a completed Job"
-            ));
-        }
+) -> Result<Vec<String>, E> {
+    if job_ttl_seconds.is_empty() {
         return Ok(Vec::new());
     }
     let request = GetReleaseRequest {

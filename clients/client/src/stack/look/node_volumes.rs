@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use model::Level;
 use proto::control::{ClusterVolume, ListClusterVolumesRequest};
 use proto::host::ListVolumesRequest;
 use tokio::time::{Instant, sleep, timeout};
@@ -39,25 +38,13 @@ pub(crate) async fn node_volumes<E: CallError>(client: &Client<E>) -> Result<Vec
 /// The volumes that the managers know.
 ///
 /// # Errors
-/// The error of the call, also in a cluster below [`Level::HOMES`].
-pub async fn list_volumes<E: CallError>(client: &Client<E>) -> Result<Vec<ClusterVolume>, E> {
+/// The error of the call.
+pub async fn cluster_volumes<E: CallError>(client: &Client<E>) -> Result<Vec<ClusterVolume>, E> {
     let reply = client
         .control()
         .list_cluster_volumes(ListClusterVolumesRequest::default())
         .await;
     Ok(client.reply(reply).await?.volumes)
-}
-
-/// The result of [`list_volumes`]; none in a cluster below [`Level::HOMES`].
-///
-/// # Errors
-/// The error of the call.
-pub async fn cluster_volumes<E: CallError>(client: &Client<E>) -> Result<Vec<ClusterVolume>, E> {
-    let listed = list_volumes(client).await;
-    if listed.is_err() && client.cluster().await?.level < Level::HOMES {
-        return Ok(Vec::new());
-    }
-    listed
 }
 
 /// Waits until the nodes have reported these volumes to the managers.

@@ -37,8 +37,8 @@ pub async fn port_warnings<E: CallError>(
     opened.warnings(&ask_hosts(client, "", &[], None, false).await.unwrap_or_default())
 }
 
-/// The answer of each host. Hosts of earlier releases are left out. So is each silent host but
-/// the called one, because a lost node must not stop all deploys. A host with copies then gets the `comparison` time to look for changes
+/// The answer of each host. Each silent host but the called one is left out, because a lost node must not stop all deploys.
+/// A host with copies then gets the `comparison` time to look for changes
 /// in Docker. If that fails, its first answer is followed by an error.
 pub(crate) async fn ask_hosts<E: CallError>(
     client: &Client<E>,
@@ -81,7 +81,7 @@ pub(crate) async fn ask_hosts<E: CallError>(
         questions.push(async move {
             let counts = |status: &Status| match status.code() {
                 Code::DataLoss => true,
-                Code::Unimplemented | Code::PermissionDenied => false,
+                Code::PermissionDenied => false,
                 _ => is_called,
             };
             let answers = match (ask(ANSWER_LIMIT, true).await, comparison) {

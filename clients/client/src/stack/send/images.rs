@@ -204,7 +204,7 @@ async fn find<F: Frontend>(
     {
         present.clone_into(&mut found.image);
     }
-    // An older daemon names no fallback, but its manager lets the service keep its image.
+    // The manager lets a service keep its image.
     found.is_found |= question.running.is_some() && !question.is_removed;
     Ok(found)
 }

@@ -7,10 +7,10 @@ use proto::host::MakeFoldersRequest;
 use super::finished_builds::FinishedBuilds;
 use super::with_images::{Deploy, judge};
 use crate::calls::Client;
-use crate::stack::decide::decision::DeployDecision;
+use crate::stack::decide::decision::{DeployDecision, has_data_elsewhere};
 use crate::stack::decide::options::DeployOptions;
+use crate::stack::decide::takeover;
 use crate::stack::decide::view::ClusterView;
-use crate::stack::decide::{levels, takeover};
 use crate::stack::frontend::Frontend;
 
 /// Finds, pulls and builds the images of a decision, and returns its request. With `strict`, warnings about images are errors.
@@ -41,7 +41,7 @@ pub(crate) async fn make_request<F: Frontend>(
         if !in_docker.is_empty() && !options.is_dry_run {
             let mut complete = StackSpec::try_from(stack.clone())?;
             takeover::add_unmounted_copies(in_docker, &mut complete, &decision.earlier);
-            if levels::has_data_elsewhere(&view.info, &complete, options)? {
+            if has_data_elsewhere(&complete, options) {
                 *stack = (&complete).into();
             }
         }

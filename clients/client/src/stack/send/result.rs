@@ -16,7 +16,7 @@ const PAUSE_MAX: Duration = Duration::from_millis(500);
 /// Longest wait for a new leader.
 const ELECTION_MAX: Duration = Duration::from_secs(60);
 
-/// Returns the results of a stack, oldest first. An unknown stack has none, and so has a cluster below feature level 8.
+/// Returns the results of a stack, oldest first. An unknown stack has none.
 ///
 /// # Errors
 /// The call is refused, or no leader answers for a minute.

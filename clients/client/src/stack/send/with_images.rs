@@ -25,16 +25,13 @@ use crate::stack::frontend::{Frontend, StackError};
 ///
 /// # Errors
 /// The refusal, or the failure of the call.
-pub async fn judge<E: CallError>(client: &Client<E>, deploy: DeployStackRequest) -> Result<(), E> {
+pub(crate) async fn judge<E: CallError>(client: &Client<E>, deploy: DeployStackRequest) -> Result<(), E> {
     let request = PlanStackRequest {
         subject: Some(Subject::Deploy(deploy)),
         ..PlanStackRequest::default()
     };
-    match client.control().plan_stack(request).await {
-        // An older manager makes no plans.
-        Err(status) if status.code() == tonic::Code::Unimplemented => Ok(()),
-        planned => client.reply(planned).await.map(drop),
-    }
+    let planned = client.control().plan_stack(request).await;
+    client.reply(planned).await.map(drop)
 }
 
 /// A stack while its services get their images.

@@ -49,8 +49,8 @@ struct Chain {
 }
 
 impl Batch {
-    /// The table with its sets, its chains and their rules. It leaves out the `unused_sets`.
-    pub(crate) fn listing(&self, unused_sets: &[&str]) -> String {
+    /// The table with its sets, its chains and their rules.
+    pub(crate) fn listing(&self) -> String {
         let family = match i32::from(self.family) {
             libc::NFPROTO_INET => "inet",
             libc::NFPROTO_IPV4 => "ip",
@@ -98,7 +98,6 @@ impl Batch {
                 other => panic!("the listing does not know messages of type {other}"),
             }
         }
-        sets.retain(|set| !unused_sets.contains(&set.name.as_str()));
         let sets = sets.iter().map(|set| set.print(family));
         let blocks: Vec<String> = sets.chain(chains.iter().map(Chain::print)).collect();
         format!("table {family} {} {{\n{}}}\n", self.table, blocks.join("\n"))

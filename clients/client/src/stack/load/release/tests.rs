@@ -81,10 +81,7 @@ impl ChartLife {
             renders_once: false,
             is_whole: false,
         };
-        let next = NextRelease::new(
-            KnownRelease::of("shop", self.reply.clone(), true).unwrap(),
-            inputs,
-        );
+        let next = NextRelease::new(KnownRelease::of("shop", self.reply.clone()).unwrap(), inputs);
         if next.problems.is_empty() {
             let release = next.release(&Default::default(), &Default::default(), false, usize::MAX);
             (self.reply.release, self.reply.is_installed) = (Some((&*release.unwrap()).into()), true);
