@@ -158,7 +158,6 @@ pub(super) fn keep_secrets(state: &State, stack: &mut StackSpec) -> Result<Vec<S
             new.push(spec.name.clone());
         }
         (own.has_outside_data, own.restore) = (is_outside || was.has_outside_data, None);
-        own.omits_labels = true;
         spec.generated = Some(own);
     }
     if let Some(why) = told(&with_removed_users, REMOVED_USERS).or_else(|| told(&outdated, OUTDATED)) {
