@@ -221,6 +221,8 @@ impl Level {
     pub const SUSPENDED_JOBS: Self = Self(8);
     /// Lowest level at which a restore records the ID of its backup in the history, beside restic's.
     pub const LISTED_RESTORES: Self = Self(8);
+    /// The level of the release before this one.
+    pub const PREVIOUS: Self = Self(8);
     /// The highest level that this build knows. The lower ones are released, and therefore closed.
     pub const OURS: Self = Self(8);
 

@@ -497,18 +497,6 @@ async fn restore(
         reply.node_id
     ));
     join_line("worker", &reply.token, &reply.address);
-    // The restore may have raised the level, so that hosts of the old cluster need an upgrade.
-    if let Ok(info) = client.info().await {
-        let advice = if info.level < info.level_known {
-            " `rswarm swarm update --level newest` raises it."
-        } else {
-            ""
-        };
-        render::progress(&format!(
-            "The restored cluster uses feature level {0}, so hosts need a version of rswarm that knows level {0}.{advice}",
-            info.level
-        ));
-    }
     super::volume::copies::advise_after_restore(client).await;
     if client.cluster().await.is_ok_and(|cluster| cluster.is_drill) {
         render::warn(Cluster::DRILL_ADVICE);

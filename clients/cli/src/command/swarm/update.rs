@@ -2,14 +2,12 @@
 
 use std::time::Duration;
 
-use model::Level;
 use model::units::parse_duration;
 use proto::control::{TextList, UpdateApiRequest, UpdateClusterRequest};
 
 use super::acme_flags::{self, AcmeFlags};
 use super::balancer_flags::BalancerFlags;
 use crate::client::{Client, Fail};
-use crate::command::volume;
 use crate::render;
 
 // Options of `swarm update`.
@@ -27,8 +25,8 @@ pub(crate) struct UpdateArgs {
     /// Lock managers: after a restart, a manager needs the unlock key (`rswarm swarm unlock`)
     #[arg(long, num_args = 0..=1, default_missing_value = "true", require_equals = true, value_name = "BOOL")]
     autolock: Option<bool>,
-    /// Raise the feature level of the cluster after an upgrade: a number, or newest for the highest level that all nodes support.
-    /// Nodes with an older version of rswarm can then no longer take part. `rswarm info` shows the current level
+    /// Convert the state of the cluster after an upgrade, without waiting for managers that are away: newest, or the number of the level.
+    /// Managers of the release before can then no longer take part. `rswarm info` shows the current level
     #[arg(long, value_name = "LEVEL", value_parser = level)]
     level: Option<u32>,
     /// Believe the X-Forwarded headers of load balancers at these addresses or subnets, separated by commas (repeatable). The list replaces the
@@ -80,26 +78,6 @@ fn problem_wait(text: &str) -> Result<Duration, model::units::UnitError> {
     Ok(parse_duration(text)?.max(Duration::from_millis(1)))
 }
 
-/// The number for "newest". The leader of an earlier release would answer the word with a success that raises nothing.
-async fn newest(client: &Client) -> Result<Level, Fail> {
-    /// Longest wait for a daemon that has just started to report its level.
-    const REPORT_MAX: Duration = Duration::from_secs(15);
-    let (own, began) = (client.info().await?.level_known, std::time::Instant::now());
-    loop {
-        let nodes = client.nodes(&[]).await?;
-        let known = Vec::from_iter(nodes.iter().map(|(node, _)| node.description.level));
-        if known.iter().any(|level| level.number() >= own) {
-            return Ok(client.cluster().await?.level.newest(&known));
-        }
-        if began.elapsed() >= REPORT_MAX {
-            return Err(Fail::new(format!(
-                "the feature level was not raised: this daemon knows level {own}, but has not told the cluster yet. Check its node with `rswarm node ls`, and repeat the command"
-            )));
-        }
-        tokio::time::sleep(Duration::from_millis(250)).await;
-    }
-}
-
 pub(super) fn nanos(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }
@@ -140,14 +118,7 @@ async fn update_api(client: &Client, host: Option<String>, port: Option<u16>) ->
 }
 
 pub(super) async fn run(client: &Client, args: UpdateArgs) -> Result<(), Fail> {
-    let balancer = args.balancer.request();
-    let sets_balancer = balancer.is_some();
     let acme = args.acme.request()?;
-    let sets_ingress = args.trusted_proxies.is_some() || args.ingress_constraint.is_some();
-    let level = match args.level {
-        Some(0) => Some(newest(client).await?.number()),
-        given => given,
-    };
     let sets_floating = args.floating_address.is_some() || args.floating_driver.is_some();
     let request = UpdateClusterRequest {
         version: 0,
@@ -158,8 +129,8 @@ pub(super) async fn run(client: &Client, args: UpdateArgs) -> Result<(), Fail> {
         certificate_expiry_ns: args.cert_expiry.map(nanos),
         autolock: args.autolock,
         rotate_unlock_key: false,
-        level,
-        balancer,
+        level: args.level,
+        balancer: args.balancer.request(),
         trusted_proxies: args.trusted_proxies.map(list),
         ingress_constraints: args.ingress_constraint.map(list),
         successor: args.successor,
@@ -173,24 +144,7 @@ pub(super) async fn run(client: &Client, args: UpdateArgs) -> Result<(), Fail> {
     } else {
         None
     };
-    let applied = if (sets_ingress && reply.level < Level::ROUTES.number())
-        || (sets_balancer && reply.level < Level::BALANCERS.number())
-    {
-        Err(Fail::new(
-            "the settings for routes were not stored: the manager that leads does not know them; install a newer rswarm there",
-        ))
-    } else if args.problem_wait.is_some() && reply.level < Level::PROBLEMS.number() {
-        Err(Fail::new(
-            "--problem-wait was not stored: the manager that leads does not know it; install a newer rswarm there",
-        ))
-    } else if sets_floating && reply.level < Level::FLOATING.number() {
-        Err(Fail::new(
-            "the floating address was not stored: the manager that leads does not know it; install a newer rswarm there",
-        ))
-    } else {
-        acme_flags::apply(client, acme).await
-    };
-    let applied = match applied {
+    let applied = match acme_flags::apply(client, acme).await {
         Ok(()) => update_api(client, args.api_host, args.api_port).await,
         failed => failed,
     };
@@ -207,24 +161,8 @@ pub(super) async fn run(client: &Client, args: UpdateArgs) -> Result<(), Fail> {
         }
         render::line("Swarm updated.");
     }
-    if let Some(wanted) = level {
-        report_level(client, wanted, reply.level).await?;
-    }
-    Ok(())
-}
-
-async fn report_level(client: &Client, wanted: u32, level: u32) -> Result<(), Fail> {
-    if level == 0 || level < wanted {
-        return Err(Fail::new(
-            "the feature level was not raised: the manager that leads knows no levels; install a newer rswarm there",
-        ));
-    }
-    render::line(format!("The cluster uses feature level {level} now."));
-    if level >= Level::HOMES.number() {
-        let volumes = volume::cluster::list(client, &[]).await?;
-        if !volumes.is_empty() {
-            volume::cluster::print(&volumes, &render::ListArgs::default())?;
-        }
+    if args.level.is_some() {
+        render::line(format!("The cluster uses feature level {} now.", reply.level));
     }
     Ok(())
 }

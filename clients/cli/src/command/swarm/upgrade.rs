@@ -1,18 +1,18 @@
 //! `swarm upgrade`: installs this program on the hosts of the cluster, and restarts their daemons one by one.
 
-mod heartbeat;
 mod host;
 mod interrupts;
 mod order;
 mod recovery;
+mod versions;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use model::NodeId;
-use model::object::{Node, NodeRole, Object};
-use model::units::parse_duration;
+use model::object::{Node, Object};
+use model::units::{format_duration, parse_duration};
+use model::{Level, NodeId};
 use proto::control::UnlockKeyRequest;
 use proto::types::Kind;
 use tokio::io::AsyncReadExt;
@@ -22,11 +22,11 @@ use super::install::{Login, PAUSE, SshArgs, destination, open};
 use crate::client::{Client, Fail};
 use crate::render;
 use crate::terminal_text::escape;
-use heartbeat::Heartbeat;
 use host::Host;
 use interrupts::Interrupts;
 use order::Member;
 use recovery::Recovery;
+use versions::Conversion;
 
 /// Longest wait for a well cluster at the beginning. The last host of an interrupted upgrade may still be starting.
 const FIRST_WAIT: Duration = Duration::from_secs(10);
@@ -35,7 +35,7 @@ const WAIT_MAX: Duration = Duration::from_secs(86_400);
 
 #[derive(clap::Args)]
 #[command(
-    after_help = "Run the new program against a manager. The user must be root on each host, or be allowed to use sudo without a password; the host of the command needs no ssh. The command first checks the cluster and all hosts, and copies the program. Then it restarts the daemons: workers first, the leader last. Containers go on, and locked managers are unlocked. A host that does not become healthy gets its previous program back, and the command stops. Run it again to continue. It does not raise the feature level of the cluster."
+    after_help = "Run the new program against a manager. The user must be root on each host, or be allowed to use sudo without a password; the host of the command needs no ssh. The command first checks the cluster and all hosts, and copies the program. Then it restarts the daemons: workers first, the leader last. Containers go on, and locked managers are unlocked. A host that does not become healthy gets its previous program back, and the command stops. Run it again to continue. When all managers run the new release, the cluster converts its state, and the command waits for that. From then on, it puts no earlier release back."
 )]
 pub(crate) struct UpgradeArgs {
     /// Log in as this user [default: as the settings of ssh say]
@@ -49,7 +49,7 @@ pub(crate) struct UpgradeArgs {
     address: Vec<String>,
     #[command(flatten)]
     ssh: SshArgs,
-    /// Install this build of rswarm: one for another processor, or an earlier version to go back [default: this program]
+    /// Install this build of rswarm: one for another processor, or the release before, to go back until the state is converted [default: this program]
     #[arg(long, value_name = "FILE")]
     pub(super) program: Option<PathBuf>,
     /// Check the cluster and the logins, show the order of the restarts, and change nothing
@@ -75,7 +75,10 @@ fn wait(text: &str) -> Result<Duration, String> {
 
 pub(super) async fn run(client: &Client, args: &UpgradeArgs) -> Result<(), Fail> {
     let digest = digest(args.program.as_deref()).await?;
-    let level = client.cluster().await?.level;
+    let version = version(args.program.as_deref()).await;
+    if let Some(version) = &version {
+        check_version(client, version).await.map_err(unchanged)?;
+    }
     let mut chosen = BTreeSet::new();
     for name in &args.nodes {
         chosen.insert(node_id(client, name).await?);
@@ -89,49 +92,59 @@ pub(super) async fn run(client: &Client, args: &UpgradeArgs) -> Result<(), Fail>
     let mut hosts = outdated_hosts(client, args, (&members, &chosen), &digest)
         .await
         .map_err(unchanged)?;
-    let version = version(args.program.as_deref()).await;
-    if let Some(version) = &version {
-        order::check_level(version, level).map_err(|why| unchanged(Fail::new(why)))?;
-    }
-    let target = version.map_or_else(
+    let target = version.as_ref().map_or_else(
         || format!("the file with the SHA-256 digest {digest}"),
         |version| format!("rswarm {version}"),
     );
     announce(client, &members, &hosts, &target)
         .await
         .map_err(unchanged)?;
-    let heartbeat = Heartbeat::plan(client, !hosts.is_empty())
-        .await
-        .map_err(unchanged)?;
+    let stored = client.cluster().await?.level;
+    if hosts.values().any(Host::is_manager)
+        && version.is_some_and(|version| versions::converts(&version, stored))
+    {
+        render::line(
+            "When all managers run it, the cluster converts its state. From then on, this command puts no earlier release back.",
+        );
+    }
     if args.dry_run {
         return Ok(());
     }
     let mut interrupts = Interrupts::catch()?;
     let work = async {
+        // A program for another processor tells its version only on its hosts.
+        let mut version = String::new();
         for host in hosts.values() {
             render::progress(&format!("Preparing {}", host.name()));
-            let prepare = host.prepare(args.program.as_deref(), &digest, level);
-            let prepared = interrupts.allow(prepare).await;
-            prepared.map_err(|error| unchanged(Fail::new(format!("{}: {}", host.name(), error.message))))?;
+            let prepared = interrupts
+                .allow(host.prepare(args.program.as_deref(), &digest))
+                .await;
+            version = prepared
+                .map_err(|error| unchanged(Fail::new(format!("{}: {}", host.name(), error.message))))?;
         }
-        let mut outcome = match &heartbeat {
-            Some(heartbeat) => (interrupts.allow(heartbeat.slow_down(client)).await).map_err(unchanged),
-            None => Ok(()),
-        };
-        if outcome.is_ok() {
-            outcome = restart_all(client, args, (&mut hosts, &chosen), &digest, &mut interrupts).await;
-        }
-        if let Some(heartbeat) = &heartbeat {
-            heartbeat.restore(client).await;
-        }
-        outcome
+        restart_all(
+            client,
+            args,
+            (&mut hosts, &chosen),
+            (&digest, &version),
+            &mut interrupts,
+        )
+        .await
     };
     let outcome = work.await;
     for host in hosts.values() {
         host.discard().await;
     }
     outcome?;
-    conclude(client, chosen.len()).await
+    interrupts
+        .allow(conclude(client, chosen.len(), args.timeout))
+        .await
+}
+
+/// Refuses a program that the hosts of this cluster cannot get one by one.
+async fn check_version(client: &Client, version: &str) -> Result<(), Fail> {
+    let (stored, members) = (client.cluster().await?.level, client.nodes(&[]).await?);
+    versions::check(version, stored, &members).map_err(Fail::new)
 }
 
 fn unchanged(error: Fail) -> Fail {
@@ -183,7 +196,7 @@ async fn well_cluster(
             Ok(members) => return Ok(members),
             Err(why) if Instant::now() >= deadline => {
                 return Err(Fail::new(format!(
-                    "{why}: bring all nodes back (a locked manager needs `rswarm swarm unlock`), remove lost ones, or name the nodes to upgrade. If a daemon does not start after an upgrade, replace its program by the file with the ending .previous beside it"
+                    "{why}: bring all nodes back (a locked manager needs `rswarm swarm unlock`), remove lost ones, or name the nodes to upgrade. If a daemon does not start after an upgrade, and the state is not converted, replace its program by the file with the ending .previous beside it"
                 )));
             }
             Err(_) => sleep(PAUSE).await,
@@ -278,11 +291,7 @@ async fn announce(
             "with fewer than three managers, the cluster accepts no change while one of them restarts. Containers go on",
         );
     }
-    if !key.is_empty()
-        && hosts
-            .values()
-            .any(|host| host.node.spec.role == NodeRole::Manager)
-    {
+    if !key.is_empty() && hosts.values().any(Host::is_manager) {
         render::warn(
             "managers are locked, and this command unlocks each one after its restart. If it is interrupted, you need the key: `rswarm swarm unlock-key` shows it now",
         );
@@ -295,20 +304,24 @@ async fn restart_all(
     client: &Client,
     args: &UpgradeArgs,
     (hosts, chosen): (&mut BTreeMap<NodeId, Host>, &BTreeSet<NodeId>),
-    digest: &str,
+    (digest, version): (&str, &str),
     interrupts: &mut Interrupts,
 ) -> Result<(), Fail> {
     let all = hosts.len();
     for done in 0..all {
         let stopped = |error: Fail| {
             Fail::new(format!(
-                "the upgrade stopped after {done} of {all} hosts: {}\nOld and new versions work together. Run this command again to continue.",
+                "the upgrade stopped after {done} of {all} hosts: {}\nRun this command again to continue.",
                 error.message
             ))
         };
-        // The leader may have changed, and a host may have failed, since the last look.
+        // Since the last look, the leader may have changed, a host may have failed, and the state may have been converted.
         let members = interrupts.allow(well_cluster(client, chosen, args.timeout)).await;
         let members = members.map_err(stopped)?;
+        interrupts
+            .allow(check_version(client, version))
+            .await
+            .map_err(stopped)?;
         let open = BTreeSet::from_iter(hosts.keys().copied());
         let next = order::in_order(&members, &open)
             .first()
@@ -324,7 +337,8 @@ async fn restart_all(
     Ok(())
 }
 
-/// Restarts one daemon with the new program, and with the previous one if the host does not become well or a signal arrives.
+/// Restarts one daemon with the new program, and with the previous one if the host does not become well or a signal arrives,
+/// unless the state is converted by then.
 async fn upgrade(
     client: &Client,
     args: &UpgradeArgs,
@@ -335,6 +349,7 @@ async fn upgrade(
     let (name, program) = (host.name(), &host.program);
     let recovery = interrupts.allow(Recovery::expect(client, host)).await?;
     let old = interrupts.allow(host.process()).await?;
+    let began_at = interrupts.allow(client.cluster()).await?.level;
     // Two runs that both go on could restart two managers at the same time.
     if interrupts.allow(host.runs(digest)).await? {
         return Err(Fail::new(format!(
@@ -357,14 +372,8 @@ async fn upgrade(
     };
     let log = host.log().await;
     let back = async {
-        // Someone may have raised the level while this command was suspended.
-        if let Ok(Ok(cluster)) = timeout(FIRST_WAIT, client.cluster()).await
-            && cluster.level > host.node.description.level
-        {
-            return Ok(format!(
-                "{name} keeps its program, because the previous one does not know feature level {}.",
-                cluster.level
-            ));
+        if let Some(refusal) = rollback_refusal(client, host, began_at).await? {
+            return Ok(refusal);
         }
         let failed = host.process().await?;
         if !host.switch_back().await? {
@@ -377,30 +386,74 @@ async fn upgrade(
     };
     let now = match back.await {
         Ok(sentence) => sentence,
-        Err(error) => format!(
-            "The rollback failed as well: {}. On {name}, move {program}.previous to {program} if it still exists, and restart the daemon.",
-            error.message
-        ),
+        // The new daemon may have converted the state in its last moment.
+        Err(error) => match rollback_refusal(client, host, began_at).await {
+            Ok(Some(refusal)) => format!("The rollback failed as well: {}. {refusal}", error.message),
+            Ok(None) | Err(_) => format!(
+                "The rollback failed as well: {}. On {name}, move {program}.previous to {program} if it still exists, and restart the daemon.",
+                error.message
+            ),
+        },
     };
     Err(Fail::new(format!(
         "{name} was not upgraded: {why}. Its log ended with:\n{log}\n{now}"
     )))
 }
 
-/// Tells the result, and how to raise the level.
-async fn conclude(client: &Client, chosen: usize) -> Result<(), Fail> {
-    let (level, members) = (client.cluster().await?.level, client.nodes(&[]).await?);
-    let which = if chosen < members.len() {
-        "The named"
-    } else {
-        "All"
+/// The reason why `host` must not get its previous program back, if there is one. The state had the level `known` before its restart.
+async fn rollback_refusal(client: &Client, host: &Host, known: Level) -> Result<Option<String>, Fail> {
+    let refusal = |stored| versions::check_rollback(host.name(), host.node.description.level, stored).err();
+    let told = match timeout(FIRST_WAIT, client.cluster()).await {
+        Ok(Ok(cluster)) => cluster.level,
+        Ok(Err(_)) | Err(_) => known,
     };
-    render::line(format!("{which} nodes run the new program."));
-    let known = members.iter().map(|(node, _)| node.description.level).min();
-    if let Some(known) = known.filter(|known| *known > level) {
-        render::line(format!(
-            "The cluster still uses feature level {level}, so hosts can go back to their previous program. When none needs to, raise it to {known}:\n\n    rswarm swarm update --level newest"
-        ));
+    match refusal(told) {
+        // The failed host may be the only manager.
+        None => Ok(host.stored_level().await?.and_then(refusal)),
+        refusal => Ok(refusal),
     }
-    Ok(())
+}
+
+/// Tells the result. If all managers run this release, it first waits at most `limit` for the conversion of the state.
+async fn conclude(client: &Client, chosen: usize, limit: Duration) -> Result<(), Fail> {
+    let deadline = Instant::now() + limit;
+    let look = async || Ok::<_, Fail>((client.cluster().await?.level, client.nodes(&[]).await?));
+    loop {
+        let why = match look().await {
+            Ok((stored, members)) => match result(stored, &members) {
+                Some(result) => {
+                    let which = if chosen < members.len() {
+                        "The named"
+                    } else {
+                        "All"
+                    };
+                    render::line(format!("{which} nodes run the new program.\n{result}"));
+                    return Ok(());
+                }
+                None => "`rswarm status` tells what the leader waits for".to_owned(),
+            },
+            Err(error) => error.message,
+        };
+        if Instant::now() >= deadline {
+            return Err(Fail::new(format!(
+                "the hosts run the new program, but after {} the state of the cluster is not known to be converted: {why}. Run this command again to wait longer",
+                format_duration(limit)
+            )));
+        }
+        sleep(PAUSE).await;
+    }
+}
+
+/// What has become of the state, and the next step; absent while its conversion is due.
+fn result(stored: Level, members: &[Member]) -> Option<String> {
+    match Conversion::of(stored, members) {
+        Conversion::Due => None,
+        Conversion::HeldBy(managers) => Some(format!(
+            "The state is not converted, so each host can still go back. To convert it, upgrade these managers: {managers}."
+        )),
+        Conversion::Done(None) => Some(format!("The state is converted to level {stored}.")),
+        Conversion::Done(Some(workers)) => Some(format!(
+            "The state is converted to level {stored}. These workers get no new or changed service until you upgrade them: {workers}."
+        )),
+    }
 }

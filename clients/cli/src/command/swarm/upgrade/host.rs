@@ -6,9 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use model::Level;
-use model::object::Node;
+use model::object::{Node, NodeRole};
 
-use super::order::check_level;
 use crate::client::{Client, Fail};
 use crate::command::swarm::install::{
     HostFacts, Login, ask, copy, fact, require_success, said, step, upload_of,
@@ -74,6 +73,10 @@ impl Host {
 
     pub(super) fn name(&self) -> &str {
         &self.node.description.hostname
+    }
+
+    pub(super) fn is_manager(&self) -> bool {
+        self.node.spec.role == NodeRole::Manager
     }
 
     /// A new client of the host's daemon, because a client keeps a connection that failed. `client` is that of this command.
@@ -142,14 +145,19 @@ impl Host {
         Ok(())
     }
 
-    /// Puts the new program and a copy of the running one beside the installed one, and proves that the new one suits the host and a
-    /// cluster at `level`. The daemon notices nothing.
-    pub(super) async fn prepare(
-        &self,
-        program: Option<&Path>,
-        digest: &str,
-        level: Level,
-    ) -> Result<(), Fail> {
+    /// The level of the state on the disk of a manager, which tells it also while no daemon answers; absent on a worker.
+    pub(super) async fn stored_level(&self) -> Result<Option<Level>, Fail> {
+        let found = self
+            .step("the reading of the level", &["level", &self.data_dir])
+            .await?;
+        let number = fact(&found, "level").map(str::parse).transpose();
+        let number = number.map_err(|_| Fail::new(format!("{}/raft/level is damaged", self.data_dir)))?;
+        Ok(number.map(Level::new))
+    }
+
+    /// Puts the new program and a copy of the running one beside the installed one, and proves that the new one suits the host. The
+    /// daemon notices nothing. Returns the version of the new program.
+    pub(super) async fn prepare(&self, program: Option<&Path>, digest: &str) -> Result<String, Fail> {
         let new = upload_of(&self.program);
         copy(&self.login, program, &self.program).await?;
         if !self.has_digest(&new, digest).await? {
@@ -163,7 +171,6 @@ impl Host {
                 "the new program does not run there: {text}: for another processor, name its nodes and a build for it with --program"
             )));
         };
-        check_level(version, level)?;
         let doctor = ["doctor", "--data-dir", self.data_dir.as_str()];
         let found = self.run(&[&[new.as_str()][..], &doctor[..]].concat()).await?;
         // A fault that the host has today is no reason to keep it on an old version.
@@ -172,7 +179,7 @@ impl Host {
                 .run(&[&[self.program.as_str()][..], &doctor[..]].concat())
                 .await?;
             if today.status.success() {
-                return require_success("the check of the host", &found);
+                require_success("the check of the host", &found)?;
             }
             crate::render::warn(&format!(
                 "`rswarm doctor` fails on {} with both versions",
@@ -184,9 +191,8 @@ impl Host {
             .await?
             .ok_or_else(|| Fail::new("its daemon has ended"))?;
         let keep = ["keep-previous", self.program.as_str(), pid.as_str()];
-        self.step("the copy of the present program", &keep)
-            .await
-            .map(drop)
+        self.step("the copy of the present program", &keep).await?;
+        Ok(version.to_owned())
     }
 
     /// Removes the files of this run. It cannot go back afterwards.

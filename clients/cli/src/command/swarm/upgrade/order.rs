@@ -3,21 +3,18 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use model::NodeId;
 use model::object::{Node, NodeRole, NodeState};
-use model::{Level, NodeId};
 use proto::types::ManagerStatus;
 
 /// A node with its status as a manager.
 pub(super) type Member = (Arc<Node>, Option<ManagerStatus>);
 
-/// The lowest level of a release. The versions of this level do not name it.
-const FIRST_RELEASE: u32 = Level::FIRST_RELEASE.number();
-
-fn is_manager((node, _): &Member) -> bool {
+pub(super) fn is_manager((node, _): &Member) -> bool {
     node.spec.role == NodeRole::Manager
 }
 
-fn leads((_, status): &Member) -> bool {
+pub(super) fn leads((_, status): &Member) -> bool {
     status.as_ref().is_some_and(|status| status.leader)
 }
 
@@ -79,30 +76,14 @@ pub(super) fn in_order<'a>(members: &'a [Member], open: &BTreeSet<NodeId>) -> Ve
     all.into_iter().map(|(node, _)| node).collect()
 }
 
-/// The highest level that a version such as `0.6.0+24afbdeb` knows; absent: the text is no version of 0.x.
-fn level_of(version: &str) -> Option<Level> {
-    let (minor, _) = version.strip_prefix("0.")?.split_once('.')?;
-    Some(Level::new(minor.parse::<u32>().ok()?.max(FIRST_RELEASE)))
-}
-
-/// Checks that a program of this version can work in a cluster at `level`.
-pub(super) fn check_level(version: &str, level: Level) -> Result<(), String> {
-    if level_of(version).is_some_and(|known| known < level) {
-        return Err(format!(
-            "rswarm {version} does not know feature level {level}, which the cluster uses: a raised level cannot go back"
-        ));
-    }
-    Ok(())
-}
-
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use model::object::{NodeDescription, NodeSpec, NodeStatus};
 
     use super::*;
 
     /// One node for each letter: the Leader, a Follower, a manager that is Away, a Worker, a worker that is Down.
-    fn cluster(letters: &str) -> Vec<Member> {
+    pub(crate) fn cluster(letters: &str) -> Vec<Member> {
         let member = |(number, letter): (u128, char)| {
             let is_manager = "LFA".contains(letter);
             let node = Node {
@@ -173,17 +154,5 @@ mod tests {
         let members = cluster("LFWFW");
         let order = in_order(&members, &ids(&[1, 2, 3, 4]));
         assert_eq!(Vec::from_iter(order.iter().map(|node| node.id.0)), [3, 2, 4, 1]);
-    }
-
-    #[test]
-    fn a_version_tells_its_level() {
-        for (version, level) in [
-            ("0.1.0", Some(4)),
-            ("0.5.0+88a3591f", Some(5)),
-            ("0.12.1", Some(12)),
-            ("x", None),
-        ] {
-            assert_eq!(level_of(version).map(Level::number), level, "{version}");
-        }
     }
 }
