@@ -37,6 +37,10 @@ mv "%{buildroot}/usr/share/zsh/vendor-completions" "%{buildroot}/usr/share/zsh/s
 
 # The scripts do what those of the .deb do. The macros of systemd would not start the daemon.
 # Their argument is the number of installed versions afterwards.
+%pre
+set -- %{rswarm_version}
+%include packaging/check-upgrade
+
 %post
 if [ "$1" = 1 ] && command -v systemctl >/dev/null; then
     systemctl --quiet enable rswarm.service || true
