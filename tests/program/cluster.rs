@@ -36,6 +36,8 @@ mod deploy_steps;
 mod drain;
 #[path = "cluster/dual.rs"]
 mod dual;
+#[path = "cluster/earlier.rs"]
+mod earlier;
 #[path = "cluster/encrypted.rs"]
 mod encrypted;
 #[path = "cluster/failover.rs"]
@@ -66,8 +68,6 @@ mod keys;
 mod laptop;
 #[path = "cluster/late_mounts.rs"]
 mod late_mounts;
-#[path = "cluster/levels.rs"]
-mod levels;
 #[path = "cluster/log_drivers.rs"]
 mod log_drivers;
 #[path = "cluster/losses.rs"]
@@ -184,6 +184,8 @@ const TOGETHER: usize = 3;
 enum Start {
     /// So many hosts in no cluster.
     Hosts(u8),
+    /// So many hosts in no cluster, which run an earlier release.
+    Earlier(earlier::Release, u8),
     /// A cluster of so many managers and workers.
     Cluster(u8, u8),
     /// A cluster of as many nodes as were asked for.
@@ -495,42 +497,62 @@ const ALL: &[(&str, Start, Scenario)] = &[
         many::away_while_all_changes,
     ),
     (
-        "old and new builds are in one cluster",
-        Start::Hosts(4),
-        levels::old_and_new_builds,
+        "the real 0.8.0 is upgraded under clients, workers first",
+        Start::Earlier(earlier::PREVIOUS, 4),
+        releases::workers_first,
     ),
     (
-        releases::LEVEL_4.scenario,
-        Start::Hosts(4),
-        releases::from_level_4,
+        releases::MANAGERS_FIRST,
+        Start::Earlier(earlier::PREVIOUS, 4),
+        releases::managers_first,
     ),
     (
-        releases::LEVEL_5.scenario,
-        Start::Hosts(4),
-        releases::from_level_5,
+        releases::LEADER_FIRST,
+        Start::Earlier(earlier::PREVIOUS, 4),
+        releases::leader_first,
     ),
     (
-        releases::LEVEL_6.scenario,
-        Start::Hosts(4),
-        releases::from_level_6,
+        "the real 0.8.0 and this release keep the rules of a mixed cluster",
+        Start::Earlier(earlier::PREVIOUS, 5),
+        releases::both_releases_keep_the_rules,
     ),
     (
-        releases::LEVEL_7.scenario,
-        Start::Hosts(4),
-        releases::from_level_7,
+        releases::AWAY,
+        Start::Earlier(earlier::PREVIOUS, 4),
+        releases::conversion_without_a_manager,
     ),
     (
-        releases::PASSWORDS.scenario,
-        Start::Hosts(1),
-        releases::keeps_passwords,
+        "a converted cluster goes back to the real 0.8.0",
+        Start::Earlier(earlier::PREVIOUS, 4),
+        releases::way_back,
     ),
     (
-        "two hosts are upgraded over ssh",
+        releases::LOCKED_WAY_BACK,
+        Start::Earlier(earlier::PREVIOUS, 4),
+        releases::locked_way_back,
+    ),
+    (
+        "the real 0.1.0 is upgraded with all daemons stopped, and a node away",
+        Start::Earlier(earlier::FIRST, 3),
+        releases::cold_way,
+    ),
+    (
+        "no tool skips the real 0.8.0 on the way from the real 0.1.0",
+        Start::Earlier(earlier::FIRST, 2),
+        releases::no_step_is_skipped,
+    ),
+    (
+        upgrading::TWO_HOSTS,
         Start::Hosts(2),
         upgrading::two_hosts_are_upgraded,
     ),
     (
-        "four hosts are upgraded over ssh, after failures",
+        upgrading::LATE_FAILURE,
+        Start::Hosts(2),
+        upgrading::no_program_is_put_back,
+    ),
+    (
+        upgrading::FOUR_HOSTS,
         Start::Hosts(4),
         upgrading::an_upgrade_stops_and_goes_on,
     ),
@@ -918,12 +940,16 @@ const BEFORE_A_RELEASE: &[&str] = &[
     branches::LONG_SCENARIO,
     // A table covers its decisions.
     "copies of hosts are refused",
-    // Each takes about a minute. The upgrades from the last two releases run with every change.
-    releases::LEVEL_4.scenario,
-    releases::LEVEL_5.scenario,
-    "two hosts are upgraded over ssh",
-    // It copies the program seven times, and waits for a daemon that does not come.
-    "four hosts are upgraded over ssh, after failures",
+    // Each takes about a minute. Another order, and the way back without a lock, run with every change.
+    releases::MANAGERS_FIRST,
+    releases::LEADER_FIRST,
+    releases::LOCKED_WAY_BACK,
+    // It waits for the minute after which a leader converts the state.
+    releases::AWAY,
+    // Each copies the program several times, and two wait for a daemon that does not come.
+    upgrading::TWO_HOSTS,
+    upgrading::LATE_FAILURE,
+    upgrading::FOUR_HOSTS,
     // It waits for eight elections.
     "one certificate is issued wherever the leader of three managers dies",
     "a daemon dies anywhere while a cluster forms",
@@ -954,11 +980,14 @@ fn main() -> ExitCode {
             begins(name);
             let began = Instant::now();
             let (hosts, cluster) = match *start {
-                Start::Hosts(count) => (count, None),
+                Start::Hosts(count) | Start::Earlier(_, count) => (count, None),
                 Start::Cluster(managers, workers) => (managers + workers, Some((managers, workers))),
                 Start::Many => (3 + many::workers(), Some((3, many::workers()))),
             };
-            let bed = Bed::hosts(hosts)?;
+            let bed = match *start {
+                Start::Earlier(release, _) => Bed::hosts_of(&release.program()?, hosts)?,
+                _ => Bed::hosts(hosts)?,
+            };
             let formed = cluster.map_or(Ok(()), |(managers, workers)| bed.form(managers, workers));
             let outcome = formed.and_then(|()| scenario(&bed));
             if outcome.is_err() {
@@ -984,7 +1013,7 @@ fn main() -> ExitCode {
             ON_DATABASES.iter().any(|(needy, ..)| needy == name) && !volume_databases::are_installed();
         let lacks_something = lacks_program || lacks_provider || lacks_postfix || lacks_s3 || lacks_database;
         let lacks_nginx = *name == own_users::SCENARIO && !own_users::has_nginx();
-        let lacks_something = lacks_something || lacks_nginx || releases::lacks_program(name);
+        let lacks_something = lacks_something || lacks_nginx || earlier::lacks_program(name);
         trial.with_ignored_flag(!can_run || lacks_something || BEFORE_A_RELEASE.contains(name))
     });
     libtest_mimic::run(&args, trials.collect()).exit_code()

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use hosts::{CommandOutput, Host, Hosts};
@@ -123,7 +123,12 @@ pub(crate) fn program() -> PathBuf {
 impl Bed {
     /// Hosts whose daemons run and are in no cluster.
     pub(crate) fn hosts(count: u8) -> Result<Self, Failed> {
-        let hosts = Hosts::make(&program(), count, LOG)?;
+        Self::hosts_of(&program(), count)
+    }
+
+    /// Like [`Self::hosts`], with another program.
+    pub(crate) fn hosts_of(program: &Path, count: u8) -> Result<Self, Failed> {
+        let hosts = Hosts::make(program, count, LOG)?;
         Ok(Self { hosts })
     }
 

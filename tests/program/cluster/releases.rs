@@ -1,490 +1,403 @@
-//! The real programs of earlier releases, as daemons and as commands: up, back, up again, and their backups.
+//! Upgrades from the real programs of earlier releases: host by host, back again, and with all daemons stopped.
 
-use std::collections::BTreeMap;
 use std::fs;
-use std::io::{Read, Write};
-use std::net::TcpStream;
-use std::path::{Path, PathBuf};
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
 
+use hosts::Host;
 use libtest_mimic::Failed;
+use model::Level;
 
 use crate::bed::{Bed, Outcome, PATIENCE, contains, equal, is, text_of, until};
+use crate::earlier::{FIRST, PREVIOUS, Shop, has_level, ours, prints, registers, restart};
 
-/// The level and the commit of each release.
-const RELEASES: &str = include_str!("../../../tests/releases.txt");
+pub(crate) const MANAGERS_FIRST: &str = "the real 0.8.0 is upgraded under clients, managers first";
+pub(crate) const LEADER_FIRST: &str = "the real 0.8.0 is upgraded under clients, the leader first";
+pub(crate) const AWAY: &str = "the state is converted while a manager of the real 0.8.0 stays away";
+pub(crate) const LOCKED_WAY_BACK: &str = "locked managers go back to the real 0.8.0";
 
-/// An earlier release.
-pub(crate) struct Release {
-    level: u32,
-    pub(crate) scenario: &'static str,
+/// The managers h1 to h3, and the worker h4.
+const SITE: (u8, u8) = (3, 1);
+/// The level of the state that [`FIRST`] writes.
+const FIRST_LEVEL: Level = Level::new(3);
+/// How long a leader waits for a manager of the previous release.
+const WAIT_FOR_MANAGERS: Duration = Duration::from_secs(60);
+
+fn managers(bed: &Bed) -> &[Host] {
+    &bed.hosts.all()[..usize::from(SITE.0)]
 }
 
-pub(crate) const LEVEL_4: Release = Release {
-    level: 4,
-    scenario: "a cluster of the real release of level 4 is upgraded",
-};
-pub(crate) const LEVEL_5: Release = Release {
-    level: 5,
-    scenario: "a cluster of the real release of level 5 is upgraded",
-};
-pub(crate) const LEVEL_6: Release = Release {
-    level: 6,
-    scenario: "a cluster of the real release of level 6 is upgraded",
-};
-pub(crate) const LEVEL_7: Release = Release {
-    level: 7,
-    scenario: "a cluster of the real release of level 7 is upgraded",
-};
+fn settled(bed: &Bed) -> Outcome {
+    bed.settled(SITE.0, SITE.1)
+}
 
-pub(crate) const PASSWORDS: Release = Release {
-    level: 6,
-    scenario: "stacks and backups of the real release of level 6 keep their passwords",
-};
+fn unlock(host: &Host, key: Option<&str>) -> Outcome {
+    let Some(key) = key.filter(|_| host.number <= SITE.0) else {
+        return Ok(());
+    };
+    let said = host.run_within(&["swarm", "unlock"], Some(key), PATIENCE)?;
+    equal(&said.all(), said.code, Some(0))
+}
 
-impl Release {
-    /// Its program, if the folder in `RSWARM_RELEASES` has it.
-    pub(crate) fn program(&self) -> Option<PathBuf> {
-        let folder = PathBuf::from(std::env::var_os("RSWARM_RELEASES")?);
-        let level = format!("{} ", self.level);
-        let commit = RELEASES.lines().find_map(|line| line.strip_prefix(&level))?;
-        folder.join(format!("rswarm-{commit}")).canonicalize().ok()
+/// Gives the hosts a program one by one, as an operator does. Locked managers need the `key`.
+fn install(bed: &Bed, numbers: &[u8], program: &Path, key: Option<&str>) -> Outcome {
+    for host in numbers.iter().map(|number| bed.host(*number)) {
+        restart(host, program)?;
+        unlock(host, key)?;
+        registers(bed, host)?;
+        settled(bed)?;
     }
-}
-
-/// Whether a scenario needs a program that is not at hand.
-pub(crate) fn lacks_program(scenario: &str) -> bool {
-    ([LEVEL_4, LEVEL_5, LEVEL_6, LEVEL_7, PASSWORDS].iter())
-        .any(|release| release.scenario == scenario && release.program().is_none())
-}
-
-const SHOP: &str = r#"
-services:
-  web:
-    image: shop:v1
-    ports: ["8080:8080"]
-    secrets: [word]
-    deploy: {replicas: 3, update_config: {monitor: 0s, parallelism: 0}}
-  db:
-    image: shop:v1
-    command: [sh, -c, "[ -f /data/rows ] || echo fresh >/data/rows; exec sleep 1000000"]
-    volumes: ["data:/data"]
-volumes: {data: {}}
-secrets:
-  word: {file: word}
-"#;
-/// Releases up to level 6 give each of these services a restart policy that the file does not have.
-const BLOG: &str = r#"
-x-app: &app
-  image: shop:v1
-  command: [sh, -c, "until [ -e /crash ]; do sleep 0.2; done; busybox rm /crash; echo >>/crashes; exit 1"]
-  stop_grace_period: 0s
-services:
-  plain: *app
-  scaled: {<<: *app, deploy: {replicas: 1}}
-  kept: {<<: *app, restart: always}
-  vpn: *app
-  guest: {<<: *app, network_mode: "service:vpn"}
-"#;
-const JOB: &str = "--mode replicated-job --schedule @yearly shop:v1 sleep 0";
-const NEW: &str = env!("CARGO_BIN_EXE_rswarm");
-
-/// A cluster of the managers h1 and h2 and the worker h3.
-struct Upgrade<'a> {
-    bed: &'a Bed,
-    old: &'a Path,
-    level: u32,
-    /// The processes of the containers that must outlive each step.
-    containers: BTreeMap<String, u64>,
-}
-
-/// Asks for a page at a port of a host, under the name of the route.
-fn page(bed: &Bed, number: u8, port: u16) -> Result<Result<(), String>, Failed> {
-    let host = bed.host(number);
-    let answer = host.inside(|| {
-        let mut stream = TcpStream::connect_timeout(&(host.address(), port).into(), PATIENCE / 20)?;
-        stream.set_read_timeout(Some(PATIENCE / 20))?;
-        stream.write_all(b"GET / HTTP/1.1\r\nHost: shop.test\r\nConnection: close\r\n\r\n")?;
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).map(|_| answer)
-    })?;
-    let answer = answer.unwrap_or_else(|error| error.to_string());
-    Ok(if answer.contains("hello") {
-        Ok(())
-    } else {
-        Err(answer)
-    })
-}
-
-/// Repeats a line until it prints `wanted`.
-fn prints(bed: &Bed, number: u8, line: &str, wanted: &str) -> Outcome {
-    until(line, PATIENCE, || {
-        let printed = bed.ok(number, line).map_err(|failed| text_of(&failed));
-        Ok(printed.and_then(|printed| is(printed.trim(), wanted)))
-    })?;
     Ok(())
 }
 
-impl Upgrade<'_> {
-    /// Restarts daemons with a program, one by one.
-    fn install(&self, numbers: &[u8], program: &Path) -> Outcome {
-        for host in numbers.iter().map(|number| self.bed.host(*number)) {
-            host.stop();
-            host.install(program);
-            host.start()?;
-            let version = self.bed.ok(host.number, "info --format {{.ServerVersion}}")?;
-            let registered = format!("node ls -f name={} --format {{{{.EngineVersion}}}}", host.name);
-            prints(self.bed, 1, &registered, version.trim())?;
-            self.bed.settled(2, 1)?;
-        }
-        Ok(())
-    }
+fn is_converted(bed: &Bed) -> Outcome {
+    (managers(bed).iter()).try_for_each(|host| has_level(bed, host.number, Level::OURS))
+}
 
-    /// Makes later lines at the managers use the command of a program.
-    fn type_with(&self, program: &Path) {
-        (1..=2).for_each(|number| self.bed.host(number).install(program));
-    }
+/// Waits until one of these hosts leads, as the manager `asked` tells, and returns it.
+fn leader_among<'a>(bed: &'a Bed, asked: u8, numbers: &[u8]) -> Result<&'a Host, Failed> {
+    let mut leader = None;
+    until(&format!("one of {numbers:?} leads"), PATIENCE, || {
+        let found = bed.leader_by(asked).map_err(|failed| text_of(&failed));
+        leader = found
+            .clone()
+            .ok()
+            .flatten()
+            .filter(|host| numbers.contains(&host.number));
+        Ok(leader
+            .map(drop)
+            .ok_or_else(|| format!("{:?}", found.map(|host| host.map(|host| host.number)))))
+    })?;
+    Ok(leader.ok_or("nobody leads")?)
+}
 
-    /// The old workloads serve with their old processes, and both commands change the cluster at both managers.
-    fn works(&self, step: &str) -> Outcome {
-        let bed = self.bed;
-        for (number, program) in [(1, self.old), (2, Path::new(NEW))] {
-            self.type_with(program);
-            bed.ok(
-                number,
-                &format!("service create -d --name {step}-job{number} {JOB}"),
-            )?;
-            bed.ok(
-                number,
-                &format!("service update -d --env-add {step}={number} nightly"),
-            )?;
-            bed.ok(
-                3 - number,
-                &format!("service update -d --label-add {step}={number} shop_web"),
-            )?;
-        }
-        bed.ok(
-            1,
-            &format!("service create -d --name {step} --network shop_default shop:v1"),
-        )?;
-        bed.runs(1, step, 1)?;
-        // Two name servers in one container would each answer a part of the queries.
-        let lookups = format!(
-            "for n in 1 2 3 4 5 6 7 8 9 10 11 12; do nslookup -type=a {step} >/dev/null || exit 1; done; cat /run/secrets/word"
-        );
-        for number in 1..=3 {
-            prints(
-                bed,
-                1,
-                &format!("exec shop_web.{number} sh -c '{lookups}'"),
-                "sesame",
-            )?;
-            until("the port answers", PATIENCE, || page(bed, number, 8080))?;
-            if self.level >= 5 {
-                until("the route answers", PATIENCE, || page(bed, number, 80))?;
+/// Kills the daemon of the leader, and starts it again when another manager leads.
+fn kill_leader(bed: &Bed) -> Outcome {
+    let leader = bed.leader()?;
+    leader.kill();
+    let others = Vec::from_iter((1..=SITE.0).filter(|number| *number != leader.number));
+    leader_among(bed, others[0], &others)?;
+    leader.start()?;
+    settled(bed)
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Part {
+    Worker,
+    Follower,
+    Leader,
+}
+
+/// The next host is always one whose part comes first in `order`. After each host, the leader is killed.
+fn upgrade_in(bed: &Bed, order: [Part; 3]) -> Outcome {
+    let shop = Shop::open(bed, SITE, true)?;
+    let mut old = Vec::from_iter(1..=SITE.0 + SITE.1);
+    while !old.is_empty() {
+        let leader = bed.leader()?.number;
+        let part = |number: u8| match number {
+            _ if number > SITE.0 => Part::Worker,
+            _ if number == leader => Part::Leader,
+            _ => Part::Follower,
+        };
+        old.sort_by_key(|number| order.iter().position(|wanted| *wanted == part(*number)));
+        let next = old.remove(0);
+        shop.serves_during(|| {
+            install(bed, &[next], ours(), None)?;
+            kill_leader(bed)?;
+            if old.iter().all(|number| *number > SITE.0) {
+                return is_converted(bed);
             }
-        }
-        prints(bed, 1, "exec shop_db.1 cat /data/rows", "precious")?;
-        bed.ok(1, &format!("service rm {step}"))?;
-        equal(step, self.running()?, self.containers.clone())
-    }
-
-    fn running(&self) -> Result<BTreeMap<String, u64>, Failed> {
-        self.bed.all_containers("shop")
-    }
-
-    /// Until the level is raised, the project keeps its containers with either program.
-    fn up_restarts_nothing(&self, program: &Path) -> Outcome {
-        let before = self.bed.all_containers("blog")?;
-        self.type_with(program);
-        self.bed.ok(1, "up -f blog.yml -p blog")?;
-        equal("containers after up", self.bed.all_containers("blog")?, before)
-    }
-
-    /// The first `up` of a project of the old release restarts nothing, and its containers then live as in Compose.
-    fn project_gets_the_life_of_compose(&self, name: &str) -> Outcome {
-        let bed = self.bed;
-        let before = bed.all_containers(name)?;
-        equal("containers of the project", before.len(), 5)?;
-        for program in [Path::new(NEW), self.old] {
-            self.type_with(program);
-            bed.ok(1, &format!("up -f blog.yml -p {name}"))?;
-            equal("containers after up", bed.all_containers(name)?, before.clone())?;
-        }
-        self.type_with(Path::new(NEW));
-        let hostname = bed.ok(1, &format!("exec {name}_kept.1 busybox hostname"))?;
-        for key in ["plain", "scaled", "guest", "kept"] {
-            // The container may end before the command does.
-            bed.types(
-                1,
-                &format!("compose -f blog.yml -p {name} exec -T {key} busybox touch /crash"),
-            )?;
-        }
-        let after_crash = |key| format!("exec {name}_{key}.1 sh -c 'test -e /crashes && busybox hostname'");
-        prints(bed, 1, &after_crash("kept"), hostname.trim())?;
-        equal("containers after the crashes", bed.all_containers(name)?.len(), 2)?;
-        bed.ok(1, &format!("up -d -f blog.yml -p {name} plain"))?;
-        bed.ok(1, &after_crash("plain"))?;
-        bed.ok(1, &format!("stack rm {name}")).map(drop)
-    }
-
-    /// While h1 is old and h2 is new, the new command says what is too new.
-    fn tells_what_is_too_new(&self) -> Outcome {
-        let bed = self.bed;
-        self.type_with(Path::new(NEW));
-        for number in 1..=2 {
-            if self.level < model::Level::OURS.number() {
-                bed.refused(number, "swarm update --level newest", "does not know")?;
-            }
-            bed.refused(
-                number,
-                "stack follow --dialect swarm http://localhost:1/shop.git other",
-                "E_LEVEL",
-            )?;
-            if self.level < 8 {
-                bed.refused(
-                    number,
-                    "notify create --remind 4h chat http://192.0.2.100",
-                    "E_LEVEL",
-                )?;
-            }
-            if self.level < 6 {
-                bed.refused(number, "notify create chat http://192.0.2.100", "E_LEVEL")?;
-            }
-            if self.level < 5 {
-                bed.refused(number, "volume ls --cluster", "E_LEVEL")?;
-                bed.refused(number, "route ls", "E_LEVEL")?;
-            }
-        }
-        if self.level < 5 {
-            bed.refused(1, "stack diff -c shop.yml shop", "too old")?;
-        }
-        Ok(())
-    }
-
-    /// The old command keeps the settings that it does not know, and removes those that it knows.
-    fn old_command_loses_nothing(&self) -> Outcome {
-        let bed = self.bed;
-        let routes = "route ls --format {{.Service}}";
-        self.type_with(Path::new(NEW));
-        if self.level < 5 {
-            bed.ok(
-                1,
-                "service update -d --route-add shop.test,port=8080,tls=off shop_web",
-            )?;
-        }
-        self.type_with(self.old);
-        bed.ok(2, "service update -d --label-add team=blue shop_web")?;
-        if self.level < 5 {
-            for part in ["would lose settings", "with rswarm 0.8 or newer"] {
-                bed.refused(1, "stack deploy -d -c shop.yml shop", part)?;
-            }
-        }
-        self.type_with(Path::new(NEW));
-        prints(bed, 1, routes, "shop_web")?;
-        until("the route answers", PATIENCE, || page(bed, 3, 80))?;
-        if self.level >= 5 {
-            self.type_with(self.old);
-            bed.ok(2, "service update -d --route-rm shop.test shop_web")?;
-            prints(bed, 1, routes, "")?;
-        }
-        Ok(())
-    }
-
-    /// The database of a backup of the old release waits for its files, and gets them when their host joins.
-    fn restores(&self, backup: &str) -> Outcome {
-        let bed = self.bed;
-        let node = bed
-            .running(1, "shop_db")?
-            .pop()
-            .ok_or("the database does not run")?
-            .node;
-        let home = bed.hosts.all().iter().find(|host| host.name == node);
-        let home = home.ok_or("the database runs on no host")?.number;
-        let said = bed.types(4, &format!("swarm restore --key-file {backup}.key {backup}"))?;
-        contains(&said.all(), "tasks with volumes wait")?;
-        bed.runs(4, "shop_web", 3)?;
-        equal("tasks of the database", bed.running(4, "shop_db")?, Vec::new())?;
-        bed.host(home).install(Path::new(NEW));
-        bed.ok(home, "swarm leave --force")?;
-        let token = bed.ok(4, "swarm join-token -q worker")?;
-        bed.ok(
-            home,
-            &format!("swarm join --token {} {}", token.trim(), bed.host(4).peer()),
-        )?;
-        let adopt = format!("volume adopt shop_data {node}");
-        until("the database runs", PATIENCE, || {
-            if bed.ok(4, "service why shop_db")?.contains(&adopt) {
-                bed.types(4, &adopt)?;
-            }
-            Ok(is(bed.running(4, "shop_db")?.len(), 1))
+            // The new program never governs the old state.
+            has_level(bed, leader_among(bed, 1, &old)?.number, Level::PREVIOUS)
         })?;
-        prints(bed, 4, "exec shop_db.1 cat /data/rows", "precious")
     }
+    shop.is_renewed()
 }
 
-fn upgrade_from(bed: &Bed, release: &Release) -> Outcome {
-    let old = release
-        .program()
-        .ok_or("RSWARM_RELEASES does not have the program")?;
-    let (old, new) = (old.as_path(), Path::new(NEW));
-    for host in &bed.hosts.all()[..3] {
+pub(crate) fn workers_first(bed: &Bed) -> Outcome {
+    upgrade_in(bed, [Part::Worker, Part::Follower, Part::Leader])
+}
+
+pub(crate) fn managers_first(bed: &Bed) -> Outcome {
+    upgrade_in(bed, [Part::Follower, Part::Leader, Part::Worker])
+}
+
+pub(crate) fn leader_first(bed: &Bed) -> Outcome {
+    upgrade_in(bed, [Part::Leader, Part::Worker, Part::Follower])
+}
+
+/// Types what must be refused with each of these words.
+fn refused(bed: &Bed, number: u8, line: &str, parts: &[&str]) -> Outcome {
+    let said = bed.refused(number, line, "")?.all();
+    parts.iter().try_for_each(|part| contains(&said, part))
+}
+
+/// Waits until a new leader over the old state warns of the host for which it waits. It then refuses writes, and `status` fails.
+fn waits_for(bed: &Bed, leader: &Host, away: &str) -> Outcome {
+    let names_it = |text: &str| (text.lines()).any(|line| line.contains("E_LEVEL") && line.contains(away));
+    until("the leader tells what it waits for", PATIENCE, || {
+        let said = bed.types(leader.number, "info")?.all();
+        Ok(names_it(&said).then_some(()).ok_or(said))
+    })?;
+    let status = bed.types(leader.number, "status")?;
+    equal("success of status", status.ok(), false)?;
+    contains(&status.all(), away)?;
+    refused(bed, leader.number, "network create early", &["E_LEVEL", away])
+}
+
+/// A manager of the previous release ends at the converted state, and takes part again with the new program.
+fn late_manager_needs_the_new_program(bed: &Bed, late: &Host) -> Outcome {
+    late.boot()?;
+    until("the old manager ends", PATIENCE, || Ok(is(late.is_up(), false)))?;
+    contains(&late.log(), "E_LEVEL")?;
+    install(bed, &[late.number], ours(), None)?;
+    is_converted(bed)
+}
+
+/// What each program may do before the conversion and after it. The host h5 is in no cluster.
+pub(crate) fn both_releases_keep_the_rules(bed: &Bed) -> Outcome {
+    let (shop, old) = (Shop::open(bed, SITE, true)?, PREVIOUS.program()?);
+    let create = "service create -q --name blog --constraint node.hostname==h1 --update-monitor 0s web:v1";
+    shop.serves_during(|| {
+        // Until the conversion, a host can go back.
+        for program in [ours(), &old, ours()] {
+            install(bed, &[1], program, None)?;
+        }
+        for line in [
+            create,
+            "service update -d --env-add A=1 shop_web",
+            "stack deploy -d -c shop.yml shop",
+        ] {
+            refused(bed, 1, line, &["h2", "h3"])?;
+        }
+        leader_among(bed, 1, &[2, 3])?;
+        refused(bed, 1, "swarm update --level newest", &["h2", "h3"])?;
+        bed.ok(2, "service update -d --label-add team=blue shop_web")?;
+
+        install(bed, &[2], ours(), None)?;
+        leader_among(bed, 1, &[3])?.stop();
+        waits_for(bed, leader_among(bed, 1, &[1, 2])?, "h3")?;
+        for _ in 0..2 {
+            let said = bed.ok(1, "swarm update --level newest")?;
+            contains(&said, &format!("level {} now", Level::OURS))?;
+        }
+        late_manager_needs_the_new_program(bed, bed.host(3))?;
+
+        for line in ["service update -d --env-add A=1 shop_db", "node promote h4"] {
+            refused(bed, 1, line, &["E_LEVEL", "h4"])?;
+        }
+        bed.ok(1, create)?;
+        let token = bed.ok(1, "swarm join-token -q worker")?;
+        let join = format!("swarm join --token {} {}", token.trim(), bed.host(1).peer());
+        refused(bed, 5, &join, &["E_LEVEL"])?;
+
+        // This changes only the command of the host.
+        bed.host(2).install(&old);
+        bed.ok(2, "service update -q --env-add CLIENT=old blog")?;
+        prints(bed, 1, "exec blog.1 sh -c 'echo $CLIENT'", "old")?;
+        install(bed, &[4], ours(), None)
+    })?;
+    shop.is_renewed()
+}
+
+/// Nobody types a command, and the tasks of the absent manager keep serving.
+pub(crate) fn conversion_without_a_manager(bed: &Bed) -> Outcome {
+    let shop = Shop::open(bed, SITE, true)?;
+    shop.serves_during(|| {
+        install(bed, &[4, 1, 2], ours(), None)?;
+        leader_among(bed, 1, &[3])?.stop();
+        let took = until("the state is converted", WAIT_FOR_MANAGERS + PATIENCE, || {
+            let level = bed.ok(1, "info --format {{.Level}}")?;
+            Ok(is(level.trim(), &Level::OURS.to_string()))
+        })?;
+        // The new leader may have begun while the old one was ending.
+        equal("the leader has waited", took > WAIT_FOR_MANAGERS / 2, true)?;
+        late_manager_needs_the_new_program(bed, bed.host(3))
+    })?;
+    shop.is_renewed()
+}
+
+/// Waits until each manager has its folder for the way back, or until none has.
+fn have_way_back(bed: &Bed, wanted: bool) -> Outcome {
+    until("the folders of the way back", PATIENCE, || {
+        let has = |host: &Host| host.data().join("raft/before-upgrade").exists();
+        let found = Vec::from_iter(managers(bed).iter().map(has));
+        Ok(is(found, vec![wanted; managers(bed).len()]))
+    })
+    .map(drop)
+}
+
+/// Follows the manual. The manager `without_folder` has lost its way back, and gets the state from the others.
+fn go_back(bed: &Bed, key: Option<&str>, without_folder: Option<u8>) -> Outcome {
+    let old = PREVIOUS.program()?;
+    for host in managers(bed) {
         host.stop();
-        host.install(old);
-        host.start()?;
     }
-    bed.form(2, 1)?;
-    // Services are pinned to one image, and a backup has no images. The builds of `web:v1` may differ from host to host.
-    bed.ok(1, "image tag web:v1 shop:v1")?;
-    let image = bed.hosts.dir().join("web.tar").display().to_string();
-    bed.ok(1, &format!("image save -o {image} shop:v1"))?;
-    for number in 2..=4 {
-        bed.ok(number, &format!("image load -i {image}"))?;
-    }
-    // An old leader replaces the tasks of a daemon that misses three heartbeats, which a restart on a busy machine may do.
-    bed.ok(1, "swarm update --dispatcher-heartbeat 5s")?;
-    fs::write(bed.host(1).dir().join("shop.yml"), SHOP)?;
-    fs::write(bed.host(1).dir().join("word"), "sesame")?;
-    bed.ok(1, "stack deploy -d -c shop.yml shop")?;
-    bed.ok(1, &format!("service create -d --name nightly {JOB}"))?;
-    bed.ok(3, "run -d --name shop-single shop:v1")?;
-    if release.level >= 5 {
-        bed.ok(
-            1,
-            "service update -d --route-add shop.test,port=8080,tls=off shop_web",
-        )?;
-    }
-    bed.runs(1, "shop_web", 3)?;
-    bed.runs(1, "shop_db", 1)?;
-    prints(bed, 1, "exec shop_db.1 cat /data/rows", "fresh")?;
-    bed.ok(1, "exec shop_db.1 sh -c 'echo precious >/data/rows'")?;
-    if release.level >= 6 {
-        fs::write(bed.host(1).dir().join("blog.yml"), BLOG)?;
-        for name in ["blog", "wiki"] {
-            bed.ok(1, &format!("up -d -f blog.yml -p {name}"))?;
+    for host in managers(bed) {
+        let (raft, upgraded) = (host.data().join("raft"), host.data().join("raft.upgraded"));
+        fs::rename(&raft, &upgraded)?;
+        if without_folder != Some(host.number) {
+            fs::rename(upgraded.join("before-upgrade"), raft)?;
         }
     }
-    let upgrade = Upgrade {
-        bed,
-        old,
-        level: release.level,
-        containers: bed.all_containers("shop")?,
+    for host in bed.hosts.all().iter().rev() {
+        restart(host, &old)?;
+        unlock(host, key)?;
+    }
+    settled(bed)?;
+    (managers(bed).iter()).try_for_each(|host| has_level(bed, host.number, Level::PREVIOUS))
+}
+
+/// Up, back, and up again. A revocation then ends the way back.
+fn way_back_with(bed: &Bed, shop: Shop, key: Option<&str>, without_folder: Option<u8>) -> Outcome {
+    let upgrade = || {
+        install(bed, &[4, 3, 2, 1], ours(), key)?;
+        is_converted(bed)?;
+        have_way_back(bed, true)
     };
-    equal("containers", upgrade.containers.len(), 5)?;
-
-    upgrade.install(&[3, 2], new)?;
-    upgrade.works("mixed")?;
-    upgrade.tells_what_is_too_new()?;
-    if release.level >= 6 {
-        upgrade.up_restarts_nothing(new)?;
-    }
-    upgrade.install(&[1], new)?;
-    upgrade.works("upgraded")?;
-    if release.level >= 6 {
-        upgrade.up_restarts_nothing(new)?;
-    }
-    if release.level < 5 {
-        bed.refused(1, "stack plan --survive 1-node shop", "E_LEVEL")?;
-    }
-    upgrade.install(&[3, 2, 1], old)?;
-    upgrade.works("back")?;
-    if release.level >= 6 {
-        upgrade.up_restarts_nothing(old)?;
-        bed.ok(1, "stack rm blog")?;
-    }
-    upgrade.type_with(old);
-    let backup = bed.hosts.dir().join("backup").display().to_string();
-    bed.ok(1, &format!("swarm backup -o {backup} --key-file {backup}.key"))?;
-
-    upgrade.install(&[1, 2, 3], new)?;
-    let newest = format!("level {} now", model::Level::OURS);
-    contains(&bed.ok(2, "swarm update --level newest")?, &newest)?;
-    upgrade.works("raised")?;
-    if release.level >= 6 {
-        upgrade.project_gets_the_life_of_compose("wiki")?;
-    }
-    upgrade.old_command_loses_nothing()?;
-    // Tasks that the old release has stored are replaced by tasks in the new format.
-    bed.ok(1, "service update -q --force shop_web")?;
-    until("the port answers", PATIENCE, || page(bed, 3, 8080))?;
-    upgrade.restores(&backup)
-}
-
-pub(crate) fn from_level_4(bed: &Bed) -> Outcome {
-    upgrade_from(bed, &LEVEL_4)
-}
-
-pub(crate) fn from_level_5(bed: &Bed) -> Outcome {
-    upgrade_from(bed, &LEVEL_5)
-}
-
-pub(crate) fn from_level_6(bed: &Bed) -> Outcome {
-    upgrade_from(bed, &LEVEL_6)
-}
-
-pub(crate) fn from_level_7(bed: &Bed) -> Outcome {
-    upgrade_from(bed, &LEVEL_7)
-}
-
-/// Its database remembers the first password.
-const VAULT: &str = r#"
-services:
-  db:
-    image: web:v1
-    command: [sh, -c, "[ -f /data/word ] || cat /run/secrets/word >/data/word; exec sleep 1000000"]
-    stop_grace_period: 0s
-    secrets: [word]
-    volumes: ["data:/data"]
-volumes: {data: {}}
-secrets:
-  word: {file: word, generated: true}
-"#;
-
-/// Each deploy offers another password. Both commands meet both daemons, and each daemon restores a backup of the other.
-pub(crate) fn keeps_passwords(bed: &Bed) -> Outcome {
-    let old = PASSWORDS
-        .program()
-        .ok_or("RSWARM_RELEASES does not have the program")?;
-    let (old, new, host) = (old.as_path(), Path::new(NEW), bed.host(1));
-    let restart = |program: &Path| -> Outcome {
-        host.stop();
-        host.install(program);
-        host.start()?;
-        Ok(())
-    };
-    let up = |word: &str, options: &str, wanted: &str| {
-        fs::write(host.dir().join("word"), word)?;
-        bed.ok(1, &format!("up -d -f vault.yml -p vault {options}"))?;
-        prints(
-            bed,
+    bed.ok(1, "token create --grant admin pipeline")?;
+    shop.serves_during(|| {
+        upgrade()?;
+        bed.ok(1, "network create later")?;
+        go_back(bed, key, without_folder)?;
+        bed.refused(1, "network inspect later", "not found")?;
+        bed.ok(
             1,
-            "exec vault_db.1 cat /data/word /run/secrets/word",
-            &format!("first{wanted}"),
+            "service create -q --name blog --mode global --update-monitor 0s web:v1",
+        )?;
+        bed.runs(1, "blog", bed.hosts.all().len()).map(drop)
+    })?;
+    shop.serves_during(upgrade)?;
+    bed.ok(1, "token rm pipeline")?;
+    have_way_back(bed, false)?;
+    shop.is_renewed()
+}
+
+pub(crate) fn way_back(bed: &Bed) -> Outcome {
+    way_back_with(bed, Shop::open(bed, SITE, true)?, None, Some(3))
+}
+
+pub(crate) fn locked_way_back(bed: &Bed) -> Outcome {
+    let shop = Shop::open(bed, SITE, true)?;
+    bed.ok(1, "swarm update --autolock=true")?;
+    way_back_with(bed, shop, Some(&bed.ok(1, "swarm unlock-key -q")?), None)
+}
+
+/// All daemons stop, and the node with the database comes back late. No other node may start the database on an empty volume.
+pub(crate) fn cold_way(bed: &Bed) -> Outcome {
+    let shop = Shop::open(bed, (1, 2), false)?;
+    let (manager, worker, away) = (bed.host(1), bed.host(2), bed.host(3));
+    shop.serves_during(|| {
+        for host in bed.hosts.all() {
+            host.stop();
+        }
+        restart(manager, ours())?;
+        restart(worker, ours())?;
+        // The refused write has waited for longer than a leader needs to declare a node down.
+        waits_for(bed, manager, &away.name)?;
+        refused(bed, 1, "swarm update --level newest", &["E_LEVEL", &away.name])?;
+        has_level(bed, 1, FIRST_LEVEL)?;
+        restart(away, ours())?;
+        has_level(bed, 1, Level::OURS)?;
+        bed.settled(1, 2)
+    })?;
+    prints(bed, 1, "volume ls --cluster --format {{.Home}}", &away.name)?;
+
+    // This changes only the command of the host.
+    manager.install(&FIRST.program()?);
+    contains(&bed.ok(1, "service ls")?, "shop_db")?;
+    refused(bed, 1, "network create late", &["E_LEVEL"])?;
+    manager.install(ours());
+
+    shop.is_renewed()?;
+    for host in [manager, worker] {
+        let has_volume = host.data().join("volumes/shop_data").exists();
+        equal(&format!("a volume on {}", host.name), has_volume, false)?;
+    }
+    Ok(())
+}
+
+/// Runs the check of the packages of `version` on a host that has `installed`. It must end as `passes` says, and print `part`.
+fn check_package(host: &Host, (installed, version): (&Path, &str), passes: bool, part: &str) -> Outcome {
+    let folder = host.dir().join("installed");
+    fs::create_dir_all(&folder)?;
+    let _ = fs::remove_file(folder.join("rswarm"));
+    std::os::unix::fs::symlink(installed, folder.join("rswarm"))?;
+    let output = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../packaging/check-upgrade"))
+        .arg(version)
+        .arg(host.data())
+        .env("PATH", format!("{}:/usr/bin:/bin", folder.display()))
+        .env("RSWARM_SOCKET", host.socket())
+        .output()?;
+    let said = String::from_utf8_lossy(&output.stderr);
+    equal(
+        &format!("success on {}: {said}", host.name),
+        output.status.success(),
+        passes,
+    )?;
+    contains(&said, part)
+}
+
+/// The packages and `swarm upgrade` refuse each step that is skipped, until the cluster has gone through the previous release.
+pub(crate) fn no_step_is_skipped(bed: &Bed) -> Outcome {
+    let (first, previous, version) = (FIRST.program()?, PREVIOUS.program()?, env!("CARGO_PKG_VERSION"));
+    let (manager, worker) = (bed.host(1), bed.host(2));
+    let refuses_upgrade = |part: &str| {
+        let daemons = [manager.pid(), worker.pid()];
+        manager.install(ours());
+        refused(bed, 1, "swarm upgrade", &["no host was upgraded", part])?;
+        equal(
+            "daemons",
+            [manager, worker].map(|host| host.pid().filter(|_| host.is_up())),
+            daemons,
         )
     };
-    restart(old)?;
-    bed.form(1, 0)?;
-    let folder = bed.hosts.dir().display();
-    fs::write(host.dir().join("vault.yml"), VAULT)?;
-    fs::write(host.dir().join("restic.env"), "RESTIC_PASSWORD=test")?;
-    bed.ok(1, "secret create restic restic.env")?;
-    up("first", "", "first")?;
-    bed.ok(
-        1,
-        &format!("volume update vault_data backup.to={folder} backup.secret=restic"),
-    )?;
-    for (daemon, command) in [(new, old), (old, new)] {
-        bed.ok(1, "volume backup vault_data")?;
-        bed.ok(1, "stack rm vault")?;
-        restart(daemon)?;
-        bed.settled(1, 0)?;
-        for program in [command, daemon] {
-            host.install(program);
-            up("other", "", "first")?;
-        }
-        up("wrong", "--new-secrets", "wrong")?;
-        bed.ok(1, "service rm vault_db")?;
-        bed.ok(1, "volume restore vault_data latest")?;
-        up("other", "", "first")?;
+    let over_first = (first.as_path(), version);
+    check_package(manager, over_first, true, "")?;
+    bed.ok(1, "swarm init")?;
+    check_package(manager, over_first, true, "")?;
+    bed.join(2, bed.ok(1, "swarm join-token -q worker")?.trim())?;
+    bed.settled(1, 1)?;
+    for host in [manager, worker] {
+        let part = format!("on {}: its daemon is older than 0.8", host.name);
+        check_package(host, over_first, false, &part)?;
     }
-    Ok(())
+    refuses_upgrade("the rswarm on h1, h2 is older than 0.8")?;
+    manager.stop();
+    worker.kill();
+    for host in [manager, worker] {
+        check_package(host, over_first, true, "")?;
+    }
+
+    let (over_previous, raise) = ((previous.as_path(), version), "swarm update --level 8");
+    for host in [manager, worker] {
+        restart(host, &previous)?;
+        registers(bed, host)?;
+    }
+    check_package(manager, over_previous, false, raise)?;
+    check_package(worker, over_previous, true, "the worker h2 cannot see")?;
+    refuses_upgrade(&format!("{raise}` on h1"))?;
+    manager.install(&previous);
+    bed.ok(1, "swarm update --autolock=true")?;
+    let key = bed.ok(1, "swarm unlock-key -q")?;
+    restart(manager, &previous)?;
+    check_package(manager, over_previous, false, "rswarm swarm unlock")?;
+    unlock(manager, Some(&key))?;
+    bed.settled(1, 1)?;
+    // The refusal of the new program names this line, so its own command must be able to type it.
+    manager.install(ours());
+    bed.ok(1, raise)?;
+    check_package(manager, over_previous, true, "")?;
+    restart(manager, &previous)?;
+    check_package(manager, over_previous, true, "")?;
+
+    restart(worker, ours())?;
+    restart(manager, ours())?;
+    unlock(manager, Some(&key))?;
+    has_level(bed, 1, Level::OURS)?;
+    check_package(manager, (ours(), version), true, "")?;
+    check_package(manager, (ours(), "0.8.0"), false, "the way back")?;
+    manager.stop();
+    check_package(manager, (ours(), "0.8.0"), false, "the way back")
 }

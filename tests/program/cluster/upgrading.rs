@@ -1,16 +1,21 @@
-//! `swarm upgrade` with a real sshd on each host. The managers are locked.
+//! `swarm upgrade` from the previous release, with a real sshd on each host.
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
 
 use libtest_mimic::Failed;
+use model::Level;
 
 use crate::adding::{Sshd, make_keys, start_sshd};
 use crate::bed::{Bed, Outcome, PATIENCE, contains, equal, is, text_of, until};
-use crate::releases::LEVEL_5;
+use crate::earlier::{PREVIOUS, has_level};
+
+pub(crate) const TWO_HOSTS: &str = "two hosts of the real 0.8.0 are upgraded over ssh";
+pub(crate) const FOUR_HOSTS: &str = "four hosts of the real 0.8.0 are upgraded over ssh, after failures";
+pub(crate) const LATE_FAILURE: &str =
+    "an upgrade over ssh does not put the real 0.8.0 back after the conversion";
 
 /// A program that passes the checks, and whose daemon ends at once. All other commands are those of the program in `REAL`.
 const BROKEN: &str =
@@ -26,6 +31,8 @@ fn write_program(path: &Path, content: &[u8]) -> Outcome {
 fn start_host(bed: &Bed, number: u8, folder: &Path, program: &Path) -> Result<Sshd, Failed> {
     let host = bed.host(number);
     host.stop();
+    // The new command would write no service to the old state.
+    host.install(program);
     fs::create_dir_all(host.dir().join("bin"))?;
     fs::create_dir_all(host.dir().join("run"))?;
     fs::copy(program, host.dir().join("bin/rswarm"))?;
@@ -38,20 +45,25 @@ RSWARM_NODE_GENERIC_RESOURCES=seats=2 setsid rswarm daemon --hostname {} --datap
         host.name, host.dataplane
     );
     let server = start_sshd(bed, number, folder, &prepare)?;
+    answers(bed, number)?;
+    Ok(server)
+}
+
+fn answers(bed: &Bed, number: u8) -> Outcome {
     until("the daemon answers", PATIENCE, || {
         Ok(bed
             .ok(number, "info")
             .map(drop)
             .map_err(|failed| text_of(&failed)))
-    })?;
-    Ok(server)
+    })
+    .map(drop)
 }
 
-/// Runs a shell line on h1, as an operator who has logged in there. Returns whether it succeeded, and all that it printed.
-fn on_h1(bed: &Bed, options: &str, line: &str) -> Result<(bool, String), Failed> {
+/// Runs a shell line on a host, as an operator who has logged in there. Returns whether it succeeded, and all that it printed.
+fn on_host(bed: &Bed, number: u8, options: &str, line: &str) -> Result<(bool, String), Failed> {
     let mut ssh = std::process::Command::new("timeout");
     ssh.args(["400", "ssh"]).args(options.split(' '));
-    ssh.arg(format!("root@{}", bed.host(1).address()))
+    ssh.arg(format!("root@{}", bed.host(number).address()))
         .arg(format!("{line} 2>&1"));
     let output = bed
         .host(1)
@@ -95,7 +107,7 @@ struct Site<'a> {
 }
 
 impl<'a> Site<'a> {
-    /// The hosts run the real release of level 5 where it is at hand, and otherwise this program with a byte more.
+    /// The hosts run the previous release.
     fn new(bed: &'a Bed, init_options: &str) -> Result<Self, Failed> {
         let (folder, hosts) = (bed.hosts.dir().join("ssh"), bed.hosts.all());
         fs::create_dir_all(&folder)?;
@@ -103,10 +115,7 @@ impl<'a> Site<'a> {
         let (new, old) = (folder.join("new"), folder.join("old"));
         let ours = hosts::Program::read(Path::new(env!("CARGO_BIN_EXE_rswarm")))?.content;
         write_program(&new, &ours)?;
-        match LEVEL_5.program() {
-            Some(release) => write_program(&old, &fs::read(release)?)?,
-            None => write_program(&old, &[ours.as_slice(), b"\n"].concat())?,
-        }
+        write_program(&old, &fs::read(PREVIOUS.program()?)?)?;
         let broken = BROKEN.replace("REAL", &new.display().to_string());
         write_program(&folder.join("broken"), broken.as_bytes())?;
         let servers = hosts
@@ -149,14 +158,18 @@ impl<'a> Site<'a> {
         bed.runs(1, name, bed.hosts.all().len()).map(drop)
     }
 
+    fn ssh_options(&self) -> String {
+        let at = self.folder.display();
+        format!(
+            "-o BatchMode=yes -o StrictHostKeyChecking=no -o IdentitiesOnly=yes -o UserKnownHostsFile={at}/known -i {at}/key"
+        )
+    }
+
     /// Runs `swarm upgrade` of the new program on h1. It must end as `succeeds` says, and print `part`.
     fn upgrade(&self, more: &str, succeeds: bool, part: &str) -> Result<String, Failed> {
-        let at = self.folder.display();
-        let options = format!(
-            "-o BatchMode=yes -o StrictHostKeyChecking=no -o IdentitiesOnly=yes -o UserKnownHostsFile={at}/known -i {at}/key"
-        );
+        let (at, options) = (self.folder.display(), self.ssh_options());
         let line = format!("{at}/new swarm upgrade {options} --monitor 1s {more}");
-        let (has_succeeded, said) = on_h1(self.bed, &options, &line)?;
+        let (has_succeeded, said) = on_host(self.bed, 1, &options, &line)?;
         equal(&format!("success of {more}"), has_succeeded, succeeds)?;
         contains(&said, part)?;
         Ok(said)
@@ -182,30 +195,45 @@ pub(crate) fn two_hosts_are_upgraded(bed: &Bed) -> Outcome {
     let said = site.upgrade("", true, "[2/2] h1 is healthy")?;
     contains(&said, "fewer than three managers")?;
     contains(&said, "The hosts get rswarm 0.")?;
-    if LEVEL_5.program().is_some() {
-        contains(&said, "Setting the heartbeat to 10s")?;
-        contains(&said, "The heartbeat is 1.5s again")?;
-        // A node learns the short period within 11 s, and would be down 5 s later. No event tells that it has stayed up.
-        let end = Instant::now() + Duration::from_secs(20);
-        until(
-            "each node has sent its next heartbeats",
-            PATIENCE + Duration::from_secs(20),
-            || {
-                equal("containers", &containers(bed)?, &site.containers)?;
-                Ok(is(Instant::now() >= end, true))
-            },
-        )?;
-    }
+    contains(&said, "The state is converted")?;
+    let level = bed.ok(1, "info --format {{.Level}}")?;
+    equal(
+        "level at the end of the command",
+        level.trim(),
+        &Level::OURS.to_string(),
+    )?;
     for files in programs(bed)? {
         equal("size of the program", files["rswarm"], site.new_size)?;
     }
     site.end()
 }
 
-/// Wrong logins and a broken program change nothing. The upgrade then goes on in parts, and a host goes back.
+/// The worker comes after the conversion, and its new program is broken.
+pub(crate) fn no_program_is_put_back(bed: &Bed) -> Outcome {
+    let site = Site::new(bed, "")?;
+    let (at, worker) = (site.folder.display(), bed.host(2));
+    site.upgrade("h1", true, "until you upgrade them: h2")?;
+    let said = site.upgrade(&format!("--program {at}/broken h2"), false, "no luck today")?;
+    contains(&said, "puts no earlier release back. Containers keep running")?;
+    let broken = fs::metadata(site.folder.join("broken"))?.len();
+    equal("program after the failure", programs(bed)?[1]["rswarm"], broken)?;
+    let repair = format!(
+        "cp {at}/new /usr/local/bin/rswarm; RSWARM_NODE_GENERIC_RESOURCES=seats=2 setsid -f /usr/local/bin/rswarm daemon --hostname h2 --dataplane {} </dev/null >>{}/daemon.log",
+        worker.dataplane,
+        worker.dir().display()
+    );
+    equal(
+        "success of the repair",
+        on_host(bed, 2, &site.ssh_options(), &repair)?.0,
+        true,
+    )?;
+    answers(bed, 2)?;
+    site.end()
+}
+
+/// Wrong logins and a broken program change nothing. The upgrade then goes on in parts, and a host goes back until the conversion.
 pub(crate) fn an_upgrade_stops_and_goes_on(bed: &Bed) -> Outcome {
-    // With this heartbeat, no run waits until the nodes have got a slower one.
-    let site = Site::new(bed, "--autolock --dispatcher-heartbeat 10s")?;
+    let site = Site::new(bed, "--autolock")?;
     let (installed, at) = (programs(bed)?, site.folder.display());
     let upgrade = |more: &str, succeeds: bool, part: &str| site.upgrade(more, succeeds, part);
     let wrong = format!(
@@ -227,15 +255,25 @@ pub(crate) fn an_upgrade_stops_and_goes_on(bed: &Bed) -> Outcome {
     contains(&said, "h4 has its previous program again")?;
     equal("programs after the failure", programs(bed)?, installed.clone())?;
 
+    upgrade("h1", true, "upgrade these managers: h2, h3")?;
+    let previous = "--program /usr/local/bin/rswarm.previous h1";
+    upgrade(previous, false, "copy that file first")?;
+    let back = format!("--program {at}/old h1");
+    upgrade(&back, true, "[1/1] h1 is healthy")?;
+    equal(
+        "program after the way back",
+        programs(bed)?[0]["rswarm"],
+        installed[0]["rswarm"],
+    )?;
+
     upgrade("h4", true, "[1/1] h4 is healthy")?;
+    has_level(bed, 1, Level::PREVIOUS)?;
     let leader = bed.leader_by(1)?.ok_or("nobody leads")?;
     let said = upgrade("", true, "h4 runs the new program already")?;
     contains(&said, &format!("[3/3] {} is healthy", leader.name))?;
     contains(&said, "All nodes run the new program")?;
-    if LEVEL_5.program().is_some() {
-        contains(&said, "swarm update --level newest")?;
-        equal("level", bed.ok(1, "info --format {{.Level}}")?.trim(), "5")?;
-    }
+    contains(&said, "The state is converted")?;
+    upgrade(&back, false, "puts no such program back")?;
     let sizes = [
         ("rswarm", site.new_size),
         ("rswarm.previous", installed[0]["rswarm"]),
@@ -243,14 +281,5 @@ pub(crate) fn an_upgrade_stops_and_goes_on(bed: &Bed) -> Outcome {
     let sizes = BTreeMap::from(sizes.map(|(name, size)| (name.to_owned(), size)));
     equal("programs after the upgrade", programs(bed)?, vec![sizes; 4])?;
     upgrade("", true, "No daemon needs a restart")?;
-
-    let previous = "--program /usr/local/bin/rswarm.previous h1";
-    upgrade(previous, false, "copy that file first")?;
-    upgrade(&format!("--program {at}/old h1"), true, "[1/1] h1 is healthy")?;
-    equal(
-        "program after the way back",
-        programs(bed)?[0]["rswarm"],
-        installed[0]["rswarm"],
-    )?;
     site.end()
 }

@@ -16,7 +16,7 @@ use serde_json::Value;
 
 use crate::disks::{Disks, mount_tmpfs};
 use crate::kinds::Kinds;
-use crate::programs::Programs;
+use crate::programs::{PREVIOUS, Programs};
 use crate::schedule::Schedule;
 use crate::violation::{Check, Outcome};
 use crate::workloads::FILES;
@@ -86,10 +86,8 @@ impl Cluster {
             fs::set_permissions(srv.join("image/app"), fs::Permissions::from_mode(0o755))?;
             host.show(&srv, &cluster.srv());
             fs::create_dir(host.dir().join("bin"))?;
-            for (name, program) in programs.earlier() {
-                if let Some(program) = program {
-                    symlink(program, host.dir().join("bin").join(name))?;
-                }
+            if let Some(program) = &programs.previous {
+                symlink(program, host.dir().join("bin").join(PREVIOUS))?;
             }
             install(host, &programs.rswarm)?;
         }

@@ -108,8 +108,7 @@ fn skip_missing_releases(programs: &Programs, schedule: &mut Schedule) -> Vec<St
     let mut skipped = Vec::new();
     for round in &mut schedule.rounds {
         round.retain(|event| {
-            let command = if event.is(UPGRADE) { PREVIOUS } else { event.variant.as_str() };
-            let is_missing = programs.earlier().contains(&(command, None));
+            let is_missing = programs.previous.is_none() && (event.is(UPGRADE) || event.variant == PREVIOUS);
             if is_missing {
                 skipped.push(format!(
                     "skipped `{event}`: the folder in RSWARM_RELEASES lacks its release, which .ci/releases builds"
@@ -457,23 +456,18 @@ mod tests {
     #[test]
     fn an_event_without_its_release_is_left_out_and_reported() {
         let text = "managers 1\nworkers 1\nworkloads web\nround\n0s upgrade as=straight\nround\n\
-                    1s web-update as=rswarm-previous\n2s web-update as=rswarm-oldest\n3s web-update as=docker\n";
-        for (has_oldest, has_previous, starts) in [
-            (true, true, vec![0, 1, 2, 3]),
-            (false, true, vec![0, 1, 3]),
-            (true, false, vec![2, 3]),
-        ] {
+                    1s web-update as=rswarm-previous\n2s web-update as=docker\n";
+        for (has_previous, starts) in [(true, vec![0, 1, 2]), (false, vec![2])] {
             let programs = Programs {
                 rswarm: "new".into(),
                 workload: "workload".into(),
-                oldest: has_oldest.then(|| "oldest".into()),
                 previous: has_previous.then(|| "previous".into()),
             };
             let mut schedule: Schedule = text.parse().unwrap();
             let skipped = skip_missing_releases(&programs, &mut schedule);
             let left = Vec::from_iter(schedule.rounds.iter().flatten().map(|event| event.at));
             assert_eq!(left, starts);
-            assert_eq!(skipped.len(), 4 - left.len());
+            assert_eq!(skipped.len(), 3 - left.len());
         }
     }
 }

@@ -222,7 +222,7 @@ fn objects(turn: &Turn) -> Outcome {
         .map(drop)
 }
 
-/// Gives each host the program under test, one by one, and raises the level.
+/// Gives each host the program under test, one by one and workers first. The last manager converts the state, so it cannot go back.
 fn upgrade(turn: &Turn) -> Outcome {
     turn.world.expected.lock().was_upgraded = true;
     let (world, programs) = (turn.world, &turn.world.cluster.programs);
@@ -231,12 +231,12 @@ fn upgrade(turn: &Turn) -> Outcome {
         programs.previous.as_deref().ok_or_else(missing)?,
         programs.rswarm.as_path(),
     );
-    let way: &[_] = if turn.variant == "straight" {
-        &[new]
-    } else {
-        &[new, old, new]
-    };
-    for host in world.cluster.nodes() {
+    for host in world.cluster.nodes().iter().rev() {
+        let way: &[_] = if turn.variant == "straight" || host.number == 1 {
+            &[new]
+        } else {
+            &[new, old, new]
+        };
         for program in way {
             world.cluster.note(&format!(
                 "{}# systemctl stop rswarm; cp {} /usr/bin/rswarm",
@@ -249,7 +249,6 @@ fn upgrade(turn: &Turn) -> Outcome {
             world.insist(world.manager(), "rswarm node update --label-add upgraded=some h1")?;
         }
     }
-    world
-        .insist(world.manager(), "rswarm swarm update --level newest")
-        .map(drop)
+    let is_converted = "test $(rswarm info --format {{.Level}}) = $(rswarm info --format {{.LevelKnown}})";
+    world.insist(world.manager(), is_converted).map(drop)
 }

@@ -4,7 +4,7 @@ use super::routes::{has_features, under_load};
 use crate::action::{Action, Harm, Turn};
 use crate::checks::rest;
 use crate::cluster::last_words;
-use crate::programs::{OLDEST, PREVIOUS};
+use crate::programs::PREVIOUS;
 use crate::violation::{Check, Outcome};
 use crate::workloads::{IMAGE, Workload};
 use crate::world::{REPLICAS, VERSION, deployed};
@@ -18,7 +18,7 @@ const WEB: Action = Action {
 pub(crate) const STEPS: &[Action] = &[
     Action {
         name: "web-update",
-        variants: &["rswarm", "docker", PREVIOUS, OLDEST],
+        variants: &["rswarm", "docker", PREVIOUS],
         commands: &["service update"],
         run: update,
         ..WEB
