@@ -39,7 +39,7 @@ pub(crate) fn launch(root: &Path, layer: &Path, whole: bool) -> Floor {
         fs::create_dir_all(root.join(folder)).unwrap();
     }
     let options = CString::new(format!(
-        "lowerdir={},upperdir={u}/upper,workdir={u}/work",
+        "lowerdir={},upperdir={u}/upper,workdir={u}/work,index=off",
         layer.display(),
         u = root.display()
     ))

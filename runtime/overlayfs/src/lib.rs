@@ -124,16 +124,24 @@ impl Overlay<'_> {
     ///
     /// `redirect_dir` and `metacopy` are off, because changed files could otherwise refer to files of lower layers.
     /// An image created from the changes would lack those files.
+    ///
+    /// Some kernels turn `index` on by default. It ties the upper folder to the inodes of the lower ones, so a copy of the
+    /// data folder could not be mounted.
     fn options(&self) -> Vec<(&'static str, &Path)> {
         let upper = self.upper.into_iter();
         let folders = upper.flat_map(|u| [("upperdir", u.changes), ("workdir", u.work)]);
-        let off = ["redirect_dir", "metacopy"].map(|key| (key, Path::new("off")));
+        let off = ["redirect_dir", "metacopy", "index"].map(|key| (key, Path::new("off")));
         folders.chain(off).collect()
     }
 
     /// Mounts the folders with fsconfig(2), which needs Linux 6.8.
     fn by_fsconfig(&self, attributes: MountAttrFlags) -> io::Result<OwnedFd> {
         let fs = rustix::mount::fsopen(KIND, FsOpenFlags::FSOPEN_CLOEXEC)?;
+        self.in_context(&fs, attributes)
+    }
+
+    /// Mounts the folders in a context of fsopen(2), which begins with the default options of the kernel.
+    fn in_context(&self, fs: &OwnedFd, attributes: MountAttrFlags) -> io::Result<OwnedFd> {
         let lower = self.distinct_lower().map(|folder| ("lowerdir+", folder));
         for (key, value) in lower.chain(self.options()) {
             let (name, _open) = short(value)?;

@@ -104,3 +104,32 @@ fn an_upper_folder_on_overlayfs_is_named_as_the_cause() {
     let error = mount_in(&inside).unwrap_err().to_string();
     assert!(error.contains(NESTED), "{error}");
 }
+
+/// The kernels of Oracle Linux and Arch begin each mount with `index=on`. Only fsconfig(2) can imitate that.
+#[test]
+fn changes_are_mounted_on_a_copy_of_their_layer_although_the_kernel_prefers_an_index() {
+    assert!(rustix::process::geteuid().is_root(), "this test needs root");
+    if kernel() < ONE_BY_ONE {
+        return;
+    }
+    let dir = tempfile::tempdir().unwrap();
+    let [layer, copy, changes, work] = ["layer", "copy", "changes", "work"].map(|name| {
+        let folder = dir.path().join(name);
+        fs::create_dir(&folder).unwrap();
+        folder
+    });
+    for lower in [layer, copy] {
+        fs::write(lower.join("file"), "text").unwrap();
+        let context = rustix::mount::fsopen(KIND, FsOpenFlags::FSOPEN_CLOEXEC).unwrap();
+        rustix::mount::fsconfig_set_string(&context, "index", "on").unwrap();
+        let overlay = Overlay {
+            lower: &[&lower],
+            upper: Some(Upper {
+                changes: &changes,
+                work: &work,
+            }),
+        };
+        let tree = overlay.in_context(&context, MountAttrFlags::empty()).unwrap();
+        assert_eq!(read(&tree, "file"), "text");
+    }
+}
