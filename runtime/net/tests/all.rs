@@ -14,3 +14,4 @@ mod encrypted;
 mod firewalls;
 mod hosts;
 mod kernel;
+mod stray_segments;

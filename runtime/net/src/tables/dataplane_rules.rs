@@ -10,8 +10,8 @@ use super::TABLE;
 use super::expressions::{
     ORIGINAL, REPLY, Refusal, TCP, UDP, after_address, comes_from, comes_over, destination, destination_port,
     filter_hook, has_protocol, interface_name, is, is_established, is_for_udp_port, is_for_udp_port_in,
-    is_in, is_not, is_not_in, leaves_by, load, look_up, mark, meta, nat_hook, protocol, refuse, reset,
-    source,
+    is_in, is_not, is_not_in, is_stray_segment, leaves_by, load, look_up, mark, meta, nat_hook, protocol,
+    refuse, reset, source,
 };
 use super::policy_rules;
 use super::sets::{
@@ -80,6 +80,7 @@ pub(crate) fn dataplane_rules(uplink: &str, addresses: DataplaneAddresses, block
     b.base_chain(DESTINATION, &nat_hook(libc::NF_INET_PRE_ROUTING));
     b.base_chain(SOURCE, &nat_hook(libc::NF_INET_POST_ROUTING));
     protect_proxies(&mut b, uplink, addresses.host);
+    drop_stray_segments(&mut b, TO_DATAPLANE);
     b.base_chain(FORWARDED, &filter_hook(libc::NF_INET_FORWARD, 0));
     choose_slot(&mut b);
     balance_narrowed_ports(&mut b, family);
@@ -202,6 +203,12 @@ fn protect_proxies(b: &mut Batch, uplink: &str, host: IpAddr) {
         FROM_DATAPLANE,
         &[&leaves_by(uplink)[..], &not_to_host, &is_tcp, &new_connection].concat(),
     );
+}
+
+/// Drops the segments of [`is_stray_segment`]. Both directions of each connection pass the dataplane, so no valid segment is
+/// among them.
+fn drop_stray_segments(b: &mut Batch, chain: &'static str) {
+    b.rule(chain, &[&is_stray_segment()[..], &[Expression::Drop]].concat());
 }
 
 /// Adds the chain that replaces the number of slots, which is the packet's mark, by the number of a random slot.
@@ -423,6 +430,7 @@ fn filter_forwarded(
         FORWARDED,
         &[&stays_inside[..], &is_established(), &[Expression::Accept]].concat(),
     );
+    drop_stray_segments(b, FORWARDED);
     answer_through_host(b, family, uplink);
     // Answers to the host itself. The address of the host is the same on all hosts, so this comes after the answers to others.
     let to_host = [destination(family, W0), is(W0, &octets(addresses.host))];

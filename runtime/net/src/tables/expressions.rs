@@ -179,6 +179,30 @@ pub(super) fn is_untracked() -> [Expression; 3] {
     has_state(1 | 64)
 }
 
+/// The rule continues only for a TCP segment that connection tracking calls invalid, and that ends no connection.
+///
+/// The kernel does not translate the addresses of such a segment. So it reaches a TCP stack that does not know its connection, and
+/// the answer of that stack resets the connection at the sender. A FIN or a reset is invalid also if the kernel has forgotten an idle
+/// connection. Such a segment must pass, or its receiver would wait for ever.
+pub(super) fn is_stray_segment() -> Vec<Expression> {
+    const INVALID: u32 = 1;
+    const FIN_OR_RESET: u8 = 1 | 4;
+    let goes_on = [
+        Expression::Payload {
+            base: libc::NFT_PAYLOAD_TRANSPORT_HEADER,
+            offset: 13,
+            len: 1,
+            to: W0,
+        },
+        Expression::Mask {
+            register: W0,
+            mask: [FIN_OR_RESET, 0, 0, 0],
+        },
+        is(W0, &[0]),
+    ];
+    [&has_state(INVALID)[..], &has_protocol(TCP), &goes_on].concat()
+}
+
 fn has_state(states: u32) -> [Expression; 3] {
     [
         Expression::Connection {

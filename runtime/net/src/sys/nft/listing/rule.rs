@@ -248,6 +248,14 @@ impl<'a> Rule<'a> {
                 let bits = u32::from_be_bytes(mask).leading_ones();
                 format!("{text} {operator}{}/{bits}", kind.show(constant))
             }
+            (Type::Bytes, Some([mask, 0, 0, 0])) => {
+                let operator = if equal { "==" } else { "!=" };
+                format!(
+                    "{text} & {} {operator} {}",
+                    kind.show(&[mask]),
+                    kind.show(constant)
+                )
+            }
             (_, Some(mask)) => panic!("the listing cannot print {text} with the mask {mask:?}"),
         };
         self.say(text);
@@ -272,6 +280,10 @@ impl<'a> Rule<'a> {
             (libc::NFT_PAYLOAD_TRANSPORT_HEADER, 12, 3, _) => {
                 self.note("@th,96,24 is the VNI of VXLAN");
                 ("@th,96,24", Type::Bytes)
+            }
+            (libc::NFT_PAYLOAD_TRANSPORT_HEADER, 13, 1, _) => {
+                self.note("@th,104,8 has the flags of TCP: 0x01 is FIN, and 0x04 is RST");
+                ("@th,104,8", Type::Bytes)
             }
             (libc::NFT_PAYLOAD_LL_HEADER, 8, 4, _) => {
                 self.note("@ll,64,32 is the end of the source MAC address");
