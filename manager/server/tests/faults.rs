@@ -17,6 +17,7 @@
 
 mod audit;
 mod clients;
+mod far;
 mod lines;
 mod moved;
 mod past;

@@ -11,11 +11,13 @@ use proto::dispatch::NewLeaderRequest;
 use proto::dispatch::announcements_client::AnnouncementsClient;
 
 use super::{Assignments, Sessions};
+use crate::raft::ROUND_TRIP_MAX;
 
 /// Maximum number of nodes that the leader calls at the same time, so that it has time for their registrations.
 const CALLS_MAX: usize = 32;
-/// Time limit for the call to one node. A node that misses the call finds the leader by itself.
-const CALL_LIMIT: Duration = Duration::from_secs(1);
+/// Time limit for the call to one node, which takes three round trips with TCP and TLS. A node that misses the call finds the leader
+/// by itself.
+const CALL_LIMIT: Duration = ROUND_TRIP_MAX.saturating_mul(3);
 /// Pause before a new leader that no quorum has confirmed asks again.
 const RETRY: Duration = Duration::from_millis(250);
 

@@ -483,7 +483,7 @@ impl Manager {
         *self.shared.stopped.borrow()
     }
 
-    /// If this node is the leader, lets another manager lead, which takes at most a second. Call it right before
+    /// If this node is the leader, lets another manager lead, which takes at most two seconds. Call it right before
     /// [`Manager::close`], while other nodes can still reach this node.
     pub async fn hand_over(&self) {
         if let Some(cluster) = self.cluster() {
@@ -594,6 +594,7 @@ impl Manager {
         tasks.spawn(step_loop::run(self.clone(), writer.clone()));
         tasks.spawn(notify_loop::run(writer.clone()));
         tasks.spawn(log.clone().watch_leaders());
+        tasks.spawn(log.clone().keep_connections());
         tasks.spawn(log.clone().watch_calendar());
         tasks.spawn(crate::audit_copy::run(log.clone()));
         let audited = log.clone();

@@ -8,10 +8,10 @@ use openraft::async_runtime::WatchReceiver;
 use openraft::{Raft, ServerState};
 use tokio::sync::watch;
 
-use super::Log;
 use super::storage::disk_state::{DiskState, SyncTimer};
 use super::storage::state_machine::StateMachine;
 use super::types::TypeConfig;
+use super::{Log, ROUND_TRIP_MAX};
 
 /// Time after which a leader with a full disk asks again for another leader.
 const TRANSFER_AGAIN: Duration = Duration::from_secs(6);
@@ -22,8 +22,9 @@ const CHECK_EVERY: Duration = Duration::from_millis(250);
 /// Pause after a change of the leader because of a slow disk. Without this pause, managers that all have slow disks
 /// would pass on the leadership again and again.
 const PAUSE_AFTER_SLOW: Duration = Duration::from_secs(60);
-/// Time limit for a leader that stops to hand over. After it, the other managers notice the stop and elect a leader.
-const HAND_OVER_LIMIT: Duration = Duration::from_secs(1);
+/// Time limit for a leader that stops to hand over, which takes four round trips. After it, the other managers notice the stop and
+/// elect a leader.
+const HAND_OVER_LIMIT: Duration = ROUND_TRIP_MAX.saturating_mul(5);
 /// A voter that has not answered for so long, about three heartbeats, is the last choice for a successor.
 const SILENT: Duration = Duration::from_millis(800);
 
@@ -64,7 +65,7 @@ async fn transfer(raft: &Raft<TypeConfig, StateMachine>, why: &str) -> bool {
 }
 
 impl Log {
-    /// If this manager is the leader, asks another manager to lead, and waits at most a second until it does. The caller
+    /// If this manager is the leader, asks another manager to lead, and waits at most two seconds until it does. The caller
     /// must close the log afterwards, because this manager may accept no more writes.
     pub(crate) async fn hand_over(&self) {
         if !self.role.borrow().leader || self.quorum_is_late() {

@@ -5,6 +5,7 @@
 
 // The protocol: who leads, who takes part, and what a quorum confirms.
 mod address_hints;
+mod contact;
 mod leader_transfer;
 mod leader_watch;
 mod leadership_check;
@@ -56,7 +57,7 @@ use storage::state_machine::{PublishedState, StateMachine};
 use storage::synced_mark::SyncedMark;
 use storage::{codec, identity, level, segment};
 use transport::RaftPeers;
-use transport::connections::member;
+use transport::connections::{SHORT_ANSWER_LIMIT, member};
 use types::{EntryOutcome, LogId, Proposal, TypeConfig};
 use vote_guard::VoteGuard;
 
@@ -76,7 +77,7 @@ pub(crate) use subscription::Subscription;
 pub use transport::connections::Route;
 #[cfg(test)]
 pub(crate) use transport::connections::no_connections;
-pub(crate) use transport::connections::{EPOCH, MESSAGE_MAX, NodeConnections};
+pub(crate) use transport::connections::{EPOCH, MESSAGE_MAX, NodeConnections, ROUND_TRIP_MAX};
 
 /// Maximum size of a transaction in bytes. A stack with all its secrets and configs fits, and a frame of the Raft log
 /// has space for two transactions.
@@ -368,6 +369,7 @@ impl Log {
             guard: log.guard.clone(),
         };
         tokio::spawn(check.run());
+        tokio::spawn(contact::send_heartbeats(log.raft.clone(), log.role()));
         tokio::spawn(leader_transfer::transfer_when_full(log.raft.clone(), log.disk()));
         tokio::spawn(size_limit::run(
             log.raft.clone(),
@@ -552,8 +554,9 @@ fn raft_error(e: impl std::fmt::Display) -> LogOpenError {
 fn config(is_alone: bool) -> Result<Config, LogOpenError> {
     Config {
         cluster_name: "rswarm".into(),
-        heartbeat_interval: u64::try_from(manager_core::nodes::failover::HEARTBEAT.as_millis())
-            .map_err(raft_error)?,
+        // This is only the time limit for the answer to a heartbeat, see `contact::send_heartbeats`.
+        heartbeat_interval: u64::try_from(SHORT_ANSWER_LIMIT.as_millis()).map_err(raft_error)?,
+        enable_heartbeat: false,
         // A silent leader keeps its lease for the longer time, and an election follows after a random time between both.
         // `leader_watch` replaces a leader earlier if it has ended or is cut off.
         election_timeout_min: 800,

@@ -16,6 +16,7 @@ use openraft::errors::{LinearizableReadError, RaftError};
 use openraft::raft::ReadPolicy;
 use proto::raft as w;
 
+use super::transport::connections::SHORT_ANSWER_LIMIT;
 use super::{Log, ProposeError, RaftRole};
 
 /// Time without answers from a quorum after which another manager may have become the leader. It is six heartbeats
@@ -37,7 +38,8 @@ const PAUSE: (Duration, Duration) = (Duration::from_millis(5), Duration::from_mi
 const COUNT_VALID: Duration = Duration::from_millis(500);
 /// Time after a count with a quorum in which only two counts in a row show that the quorum is lost.
 const QUORUM_REMEMBERED: Duration = Duration::from_secs(3);
-/// Time limit for a count that follows one without a quorum. Managers that are back answer well within it.
+/// Time limit for a count that follows one without a quorum. Each call of a command waits this long, so a distant
+/// manager that is back counts only after [`COUNT_VALID`].
 const SECOND_COUNT_LIMIT: Duration = Duration::from_millis(300);
 
 /// Time of the last count of the answering managers, and the error if they were no quorum.
@@ -199,7 +201,7 @@ impl Log {
         let others = self.members().into_iter().filter(|m| !reached.contains(&m.1));
         let asked = others.map(|(id, node, address, _)| async move {
             let reply = self.connections.status(node, &address, false);
-            let reply = tokio::time::timeout(SECOND_COUNT_LIMIT, reply).await.ok()??;
+            let reply = tokio::time::timeout(SHORT_ANSWER_LIMIT, reply).await.ok()??;
             (reply.raft_id == id).then_some(node)
         });
         let answered = futures::future::join_all(asked).await;

@@ -27,6 +27,8 @@ struct Line {
     /// Whether new connections end at once. Those that the other side opens work in both directions.
     refuses: AtomicBool,
     delay_ms: AtomicU64,
+    /// Time that each piece takes without any fault.
+    length_ms: AtomicU64,
     /// Percentage of pieces that are lost and sent again.
     lost_percent: AtomicUsize,
     connections: AtomicU64,
@@ -154,6 +156,15 @@ impl Grid {
         }
     }
 
+    /// Moves a manager away from all others for good.
+    pub(crate) fn move_away(&self, site: usize, round_trip: Duration) {
+        let ms = u64::try_from(round_trip.as_millis() / 2).unwrap();
+        for other in (0..SITES).filter(|other| *other != site) {
+            self.lines[site][other].length_ms.store(ms, Ordering::SeqCst);
+            self.lines[other][site].length_ms.store(ms, Ordering::SeqCst);
+        }
+    }
+
     /// Loses a percentage of all pieces. They are sent again later.
     pub(crate) fn lose(&self, percent: usize) {
         for line in self.lines.iter().flatten() {
@@ -199,8 +210,10 @@ async fn pass(
         let (lines, target) = (lines.clone(), target.clone());
         tokio::spawn(async move {
             // The packets that open a connection also need the line.
-            open(&lines[from][to]).await;
-            open(&lines[to][from]).await;
+            for line in [&lines[from][to], &lines[to][from]] {
+                tokio::time::sleep(line.length()).await;
+                open(line).await;
+            }
             // The target refused the connection, so the connection of the caller ends.
             let Ok(far) = TcpStream::connect(&target).await else {
                 return;
@@ -230,6 +243,10 @@ const RESEND_AFTER: Duration = Duration::from_millis(300);
 const AGAIN_MOST: Duration = Duration::from_secs(5);
 
 impl Line {
+    fn length(&self) -> Duration {
+        Duration::from_millis(self.length_ms.load(Ordering::SeqCst))
+    }
+
     fn loses_probe(&self) -> bool {
         let mut dice = Dice::new(self.connections.fetch_add(1, Ordering::SeqCst));
         self.cut.load(Ordering::SeqCst) || dice.below(100) < self.lost_percent.load(Ordering::SeqCst)
@@ -237,7 +254,7 @@ impl Line {
 
     /// The time at which a piece arrives that is sent now. It may be lost several times.
     fn arrival(&self, dice: &mut Dice) -> Instant {
-        let mut takes = Duration::from_millis(self.delay_ms.load(Ordering::SeqCst));
+        let mut takes = self.length() + Duration::from_millis(self.delay_ms.load(Ordering::SeqCst));
         let lost = self.lost_percent.load(Ordering::SeqCst);
         let mut again = RESEND_AFTER;
         while lost > 0 && dice.below(100) < lost {

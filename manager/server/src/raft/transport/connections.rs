@@ -22,6 +22,17 @@ use crate::raft::storage::state_machine::PublishedState;
 pub(crate) const MESSAGE_MAX: usize = 40 * 1024 * 1024;
 /// Key of the gRPC metadata with the epoch of a manager's cluster, in its reply to a status request and in its refusal of one.
 pub(crate) const EPOCH: &str = "rswarm-epoch";
+/// The longest supported round trip between two managers. Each time limit for an answer of a manager must allow for it.
+pub(crate) const ROUND_TRIP_MAX: Duration = Duration::from_millis(400);
+/// Time limit for one short answer on an open connection: the round trip, and half of it for the work at both ends.
+pub(crate) const SHORT_ANSWER_LIMIT: Duration = ROUND_TRIP_MAX.saturating_add(Duration::from_millis(200));
+/// Time limit for a status request with a barrier. It takes three round trips: the leader waits for the answer to the heartbeat
+/// that is under way, and then asks its quorum.
+const BARRIER_LIMIT: Duration = ROUND_TRIP_MAX
+    .saturating_mul(2)
+    .saturating_add(SHORT_ANSWER_LIMIT);
+/// Time limit for opening the shared connections to a manager.
+const OPEN_LIMIT: Duration = Duration::from_secs(5);
 /// Time limit for a status request, which asks another manager whether it is alive and what it knows.
 const STATUS_LIMIT: Duration = Duration::from_millis(1000);
 /// Time after which a status request without an answer is repeated on another connection, because packets may be lost.
@@ -295,7 +306,23 @@ impl NodeConnections {
                 },
             }
         };
-        tokio::time::timeout(STATUS_LIMIT, asked).await.ok()?
+        let limit = if request.barrier {
+            BARRIER_LIMIT
+        } else {
+            STATUS_LIMIT
+        };
+        tokio::time::timeout(limit, asked).await.ok()?
+    }
+
+    /// Opens each shared connection to a manager that is not open, by a status request.
+    pub(crate) async fn open_all(&self, node: NodeId, address: &str) {
+        let all = self.with_node(node, address, |to| {
+            [&to.heartbeats[..], std::slice::from_ref(&to.calls)].concat()
+        });
+        let asked = (all.into_iter())
+            .map(|channel| async { RaftClient::new(channel).status(w::StatusRequest::default()).await });
+        // The callers that need this manager report its silence.
+        let _ = tokio::time::timeout(OPEN_LIMIT, futures::future::join_all(asked)).await;
     }
 }
 

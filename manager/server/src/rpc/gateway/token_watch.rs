@@ -21,7 +21,8 @@ use crate::rpc::status::refused;
 
 /// Pause between two questions to the quorum.
 const PAUSE: Duration = Duration::from_millis(200);
-/// Time limit for an answer. Together with the pause it is below the second within which a revoked stream must stop.
+/// Time after which the data of streams waits for the answer. Together with the pause it is below the second within which a revoked
+/// stream must stop.
 const ANSWER_LIMIT: Duration = Duration::from_millis(750);
 /// Time without an answer after which streams end. Until then their data waits, so they outlast an election or a slow disk.
 const HOLD_LIMIT: Duration = Duration::from_secs(5);
@@ -175,7 +176,14 @@ impl TokenWatch {
             tokio::time::sleep(PAUSE).await;
             let began = Instant::now();
             let read = async { Ok::<_, Status>(manager.require_cluster()?.log.read_latest().await?) };
-            let state = tokio::time::timeout(ANSWER_LIMIT, read).await.unwrap_or_else(|_| {
+            let mut read = std::pin::pin!(read);
+            let mut answer = tokio::time::timeout(ANSWER_LIMIT, &mut read).await;
+            if answer.is_err() {
+                // Between distant managers every answer takes longer, so the question stays open.
+                self.0.lock().streams.retain(|stream| stream.set(Passage::Held));
+                answer = tokio::time::timeout_at(answered + HOLD_LIMIT, read).await;
+            }
+            let state = answer.unwrap_or_else(|_| {
                 Err(Status::unavailable(
                     "E_NO_QUORUM: this manager cannot confirm that your token is still valid: run the command again",
                 ))
