@@ -51,7 +51,7 @@ pub(crate) fn add_variables(
 ) {
     let file = report.file(&source.name);
     let mut reader = EnvReader {
-        rest: model::bom::strip(source.text.as_str()),
+        rest: &source.text,
         at: Position {
             file,
             line: 1,

@@ -1,7 +1,8 @@
 //! The way to the user's files. The caller does the reading, so that this crate stays pure.
 
+use model::bom::{EncodingError, decode};
+
 use crate::node::FILE_MAX;
-use crate::text::{EncodingError, decode};
 
 /// A text file.
 #[derive(Debug, Clone)]
@@ -95,22 +96,10 @@ impl From<EncodingError> for ReadError {
 
 /// Reads and decodes a text file. Its name is its path.
 pub(crate) fn read_source(files: &dyn Files, path: &str) -> Result<Source, ReadError> {
-    Ok(noted(files, path, decode(files.read(path, FILE_MAX)?)?))
-}
-
-/// Reads an env file.
-pub(crate) fn read_env_source(files: &dyn Files, path: &str) -> Result<Source, ReadError> {
-    Ok(noted(
-        files,
-        path,
-        crate::text::decode_env(files.read(path, FILE_MAX)?)?,
-    ))
-}
-
-fn noted(files: &dyn Files, path: &str, text: String) -> Source {
+    let text = decode(&files.read(path, FILE_MAX)?)?;
     files.note_source(path, &text);
-    Source {
+    Ok(Source {
         name: path.to_owned(),
         text,
-    }
+    })
 }

@@ -16,7 +16,6 @@ pub use paths::project_name;
 
 // Step 1: YAML to a tree whose nodes know their position.
 mod node;
-pub mod text;
 mod yaml;
 pub use node::FILE_MAX;
 

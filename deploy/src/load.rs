@@ -17,7 +17,7 @@ use model::spec::Reading;
 
 use crate::compose::{ComposeFile, DataSource};
 use crate::convert::{Converted, OtherWriters, ServiceOutline, StackEnvironment, convert, validate};
-use crate::files::{Files, ReadError, Source, read_env_source, read_source};
+use crate::files::{Files, ReadError, Source, read_source};
 use crate::interpolate::{Vars, interpolate};
 use crate::kubernetes::ManifestFile;
 use crate::merge::{clear, merge};
@@ -216,7 +216,7 @@ impl<'a> ProjectLoader<'a> {
     /// Reads an env file of an included project. Its `.env` has been counted with its compose file.
     fn read_env(&mut self, path: &str, is_default: bool) -> Result<Source, ReadError> {
         self.count_reads(usize::from(!is_default))?;
-        read_env_source(self.project.files, path)
+        read_source(self.project.files, path)
     }
 
     fn count_reads(&mut self, files: usize) -> Result<(), ReadError> {

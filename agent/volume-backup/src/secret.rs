@@ -35,7 +35,11 @@ impl ResticVariables {
             text.ok_or("the secret is no UTF-8 text of at most 64KiB: write one NAME=value in each line")?;
         let mut values: [Option<&str>; 5] = [None; 5];
         let mut authorities = Vec::new();
-        let mut lines = text.lines().map(bom::strip).map(str::trim).zip(1..);
+        // `cat` leaves the byte order mark of each file.
+        let mut lines = text
+            .lines()
+            .map(|line| line.trim_start_matches('\u{feff}').trim())
+            .zip(1..);
         while let Some((line, number)) = lines.next() {
             if line.is_empty() || line.starts_with('#') {
                 continue;

@@ -83,9 +83,9 @@ fn read(folders: &[PathBuf]) -> (Vec<DeviceFile>, Vec<String>) {
 }
 
 fn text_of(path: &Path) -> io::Result<String> {
-    let mut text = String::new();
-    fs::File::open(path)?.take(BYTES_MAX).read_to_string(&mut text)?;
-    Ok(text)
+    let mut bytes = Vec::new();
+    fs::File::open(path)?.take(BYTES_MAX).read_to_end(&mut bytes)?;
+    model::bom::decode(&bytes).map_err(io::Error::other)
 }
 
 /// The error about a device that no file describes.
@@ -215,7 +215,9 @@ devices:
             "kind: a.b/c\na: &a {name: 0}\nb: &b {<<: *a}\ndevices:\n- <<: *b\n",
             "\u{feff}kind: a.b/c\nunknown: .nan\ndevices:\n- name: 0\n",
         ] {
-            let parsed = file::DeviceFile::parse(text).expect(text);
+            let saved = tempfile::NamedTempFile::new().unwrap();
+            fs::write(saved.path(), text).unwrap();
+            let parsed = file::DeviceFile::parse(&text_of(saved.path()).unwrap()).expect(text);
             assert!(parsed.edits("a.b/c", "0").is_some(), "{text}");
         }
     }

@@ -60,11 +60,11 @@ fn read_json<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, DockerFileEr
 /// Reads a `daemon.json`. Docker accepts an empty file, and a byte order mark.
 fn read_settings(settings: &Path) -> Result<serde_json::Value, DockerFileError> {
     let bytes = read(settings)?.unwrap_or_default();
-    let text = model::bom::strip(bytes.as_slice()).trim_ascii();
-    if text.is_empty() {
+    let text = model::bom::decode(&bytes).map_err(unreadable(settings))?;
+    if text.trim_ascii().is_empty() {
         return Ok(serde_json::Value::Null);
     }
-    serde_json::from_slice(text).map_err(unreadable(settings))
+    serde_json::from_str(&text).map_err(unreadable(settings))
 }
 
 /// The value of `data-root` in a `daemon.json`.

@@ -33,7 +33,7 @@ fn file(path: &str) -> Result<String, Fail> {
     if read.map_err(|e| to_error(e.to_string()))? > usize::try_from(FILE_MAX).unwrap_or(usize::MAX) {
         return Err(to_error(format!("it has more than {FILE_MAX} bytes")));
     }
-    deploy::text::decode(bytes).map_err(|e| to_error(e.to_string()))
+    model::bom::decode(&bytes).map_err(|e| to_error(e.to_string()))
 }
 
 impl Caller<'static> {

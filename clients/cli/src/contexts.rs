@@ -75,12 +75,12 @@ impl Contexts {
         let Some(path) = file() else {
             return Ok(Self::default());
         };
-        let text = match crate::settings_file::read(&path) {
+        let text = match crate::settings_file::read_text(&path) {
             Ok(text) => text,
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(Self::default()),
             Err(error) => return Err(Fail::new(format!("cannot read {}: {error}", path.display()))),
         };
-        serde_json::from_slice(model::bom::strip(text.as_slice())).map_err(|e| {
+        serde_json::from_str(&text).map_err(|e| {
             Fail::new(format!(
                 "{} contains no contexts: {e}: correct or remove it",
                 path.display()

@@ -45,13 +45,12 @@ impl DockerConfig {
     fn at(path: PathBuf) -> Result<Self, Fail> {
         let to_error =
             |problem: String| Fail::new(format!("read the logins in {}: {problem}", path.display()));
-        let content = match crate::settings_file::read(&path) {
+        let content = match crate::settings_file::read_text(&path) {
             Ok(text) => {
-                let text = model::bom::strip(text.as_slice());
                 if text.trim_ascii().is_empty() {
                     Map::new()
                 } else {
-                    serde_json::from_slice(text).map_err(|e| to_error(e.to_string()))?
+                    serde_json::from_str(&text).map_err(|e| to_error(e.to_string()))?
                 }
             }
             Err(e) if e.kind() == std::io::ErrorKind::NotFound => Map::new(),

@@ -7,8 +7,8 @@ use std::path::Path;
 /// Maximum size of such a file, in bytes. Real ones have a few KiB, so a larger file is damaged or was named by mistake.
 const FILE_MAX: u64 = 4 << 20;
 
-/// Reads the bytes of a file.
-pub(crate) fn read(path: impl AsRef<Path>) -> io::Result<Vec<u8>> {
+/// Reads the text of a file.
+pub(crate) fn read_text(path: impl AsRef<Path>) -> io::Result<String> {
     let mut bytes = Vec::new();
     File::open(path)?.take(FILE_MAX + 1).read_to_end(&mut bytes)?;
     if bytes.len() as u64 > FILE_MAX {
@@ -17,19 +17,14 @@ pub(crate) fn read(path: impl AsRef<Path>) -> io::Result<Vec<u8>> {
             FILE_MAX >> 20
         )));
     }
-    Ok(bytes)
-}
-
-/// Reads the text of a file.
-pub(crate) fn read_text(path: impl AsRef<Path>) -> io::Result<String> {
-    text_from(read(path)?.as_slice())
+    text_from(bytes.as_slice())
 }
 
 /// Reads a bounded source as text. A byte order mark must not become a part of a password or an address.
 pub(crate) fn text_from(mut source: impl Read) -> io::Result<String> {
     let mut bytes = Vec::new();
     source.read_to_end(&mut bytes)?;
-    deploy::text::decode(bytes).map_err(io::Error::other)
+    model::bom::decode(&bytes).map_err(io::Error::other)
 }
 
 #[cfg(test)]

@@ -83,7 +83,7 @@ pub fn ignore_rules(
     {
         let text = match files.read(&path, deploy::DOCKERFILE_MAX) {
             Err(ReadError::Missing) => continue,
-            read => read.and_then(|bytes| Ok(deploy::text::decode(bytes)?)),
+            read => read.and_then(|bytes| Ok(model::bom::decode(&bytes)?)),
         };
         let text = text.map_err(|e| StackError::Refused(format!("read {path}: {e}")))?;
         return IgnoreRules::parse(&text).map_err(|e| StackError::Refused(format!("{path}: {e}")));

@@ -34,12 +34,13 @@ pub fn key(registry: &str) -> &str {
 pub async fn login(helper: &str, registry: &str) -> Result<Option<RegistryAuth>, HelperError> {
     let answer = call(helper, "get", key(registry).as_bytes()).await?;
     let Some(answer) = answer else { return Ok(None) };
-    let value: Value =
-        serde_json::from_slice(model::bom::strip(answer.as_slice())).map_err(|e| HelperError {
-            helper: helper.into(),
-            action: "get",
-            problem: format!("its answer is no login: {e}"),
-        })?;
+    let no_login = |why: &dyn std::fmt::Display| HelperError {
+        helper: helper.into(),
+        action: "get",
+        problem: format!("its answer is no login: {why}"),
+    };
+    let text = model::bom::decode(&answer).map_err(|e| no_login(&e))?;
+    let value: Value = serde_json::from_str(&text).map_err(|e| no_login(&e))?;
     let field = |name: &str| {
         value
             .get(name)

@@ -9,9 +9,7 @@ use rustls::pki_types::pem::PemObject;
 pub(crate) fn client(more_roots: &str) -> reqwest::ClientBuilder {
     let mut roots = rustls::RootCertStore::empty();
     roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-    roots.add_parsable_certificates(
-        CertificateDer::pem_slice_iter(model::bom::strip(more_roots.as_bytes())).flatten(),
-    );
+    roots.add_parsable_certificates(CertificateDer::pem_slice_iter(more_roots.as_bytes()).flatten());
     let tls = rustls::ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
         .with_safe_default_protocol_versions()
         .expect("ring has the default versions of TLS")

@@ -163,7 +163,7 @@ impl CommitFrontend<'_> {
         options.dockerfile = format!("{path}/{}", build.dockerfile.as_deref().unwrap_or("Dockerfile"));
         let text = other
             .read(&options.dockerfile, deploy::DOCKERFILE_MAX)
-            .and_then(|bytes| Ok(deploy::text::decode(bytes)?));
+            .and_then(|bytes| Ok(model::bom::decode(&bytes)?));
         let text = text
             .map_err(|why| Setback::lasting(format!("read the Dockerfile of the other repository: {why}")))?;
         options.dockerfile_text = Some(text);

@@ -63,7 +63,8 @@ pub struct GitAccess {
 impl GitAccess {
     /// Reads the content of a secret: the login, and after it the certificates of a CA. Each part is optional.
     pub fn of_secret(content: &[u8]) -> Self {
-        let text = String::from_utf8_lossy(model::bom::strip(content));
+        let text = String::from_utf8_lossy(content);
+        let text = text.trim_start_matches('\u{feff}');
         let (login, ca) = text.split_at(text.find("-----BEGIN CERTIFICATE-----").unwrap_or(text.len()));
         Self {
             secret: login.trim().into(),

@@ -25,15 +25,15 @@ enum SopsFormat {
 }
 
 /// An encrypted file.
-pub(crate) struct SopsFile<'a> {
-    text: &'a str,
+pub(crate) struct SopsFile {
+    text: String,
     format: SopsFormat,
 }
 
-impl<'a> SopsFile<'a> {
+impl SopsFile {
     /// Recognises a file by its content, because names such as `.env.production` do not tell the format.
-    pub(crate) fn recognise(bytes: &'a [u8]) -> Option<Self> {
-        let text = str::from_utf8(model::bom::strip(bytes))
+    pub(crate) fn recognise(bytes: &[u8]) -> Option<Self> {
+        let text = model::bom::decode(bytes)
             .ok()
             .filter(|text| text.contains(SOPS_MARK))?;
         let has_line = |start: &str| text.lines().any(|line| line.starts_with(start));
@@ -54,11 +54,11 @@ impl<'a> SopsFile<'a> {
     /// Decrypts the file, and verifies its MAC. Only `name` tells a binary file from JSON with the single key `data`.
     pub(crate) fn decrypt(self, name: &Path, identity: &[u8; 32]) -> Result<Vec<u8>, SopsError> {
         match self.format {
-            SopsFormat::Dotenv => lines::dotenv(self.text, identity).map(String::into_bytes),
-            SopsFormat::Ini => lines::ini(self.text, identity).map(String::into_bytes),
-            SopsFormat::Yaml => tree::yaml(self.text, identity).map(String::into_bytes),
+            SopsFormat::Dotenv => lines::dotenv(&self.text, identity).map(String::into_bytes),
+            SopsFormat::Ini => lines::ini(&self.text, identity).map(String::into_bytes),
+            SopsFormat::Yaml => tree::yaml(&self.text, identity).map(String::into_bytes),
             SopsFormat::Json => tree::json(
-                self.text,
+                &self.text,
                 name.extension().is_none_or(|end| end != "json"),
                 identity,
             ),

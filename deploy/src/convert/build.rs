@@ -6,11 +6,11 @@ use model::spec::{Reading, SECRET_MAX};
 
 use super::context::StackContext;
 use super::data;
+use crate::ReadError;
 use crate::compose::{ComposeBuild, ComposeService};
 use crate::node::Position;
 use crate::problem::{Problem, Report};
 use crate::schema::{BUILD, KeyRef};
-use crate::{ReadError, text};
 
 /// Maximum size of a Dockerfile in bytes.
 pub const DOCKERFILE_MAX: usize = 1 << 20;
@@ -296,7 +296,7 @@ impl BuildReader<'_, '_> {
                 .unwrap_or(usual),
             found => found,
         };
-        match bytes.and_then(|bytes| Ok(text::decode(bytes)?)) {
+        match bytes.and_then(|bytes| Ok(model::bom::decode(&bytes)?)) {
             Ok(text) => inputs.dockerfile_text = Some(text),
             Err(why) => {
                 let at = given.map_or(at, |file| file.at);

@@ -8,10 +8,10 @@ use super::data::{config_refs, secret_refs};
 use super::mount::mounts;
 use super::variables;
 use crate::compose::{ComposeHook, ComposeService};
+use crate::grammar;
 use crate::node::{FILE_MAX, Positioned};
 use crate::problem::Report;
 use crate::schema::NEEDS_UP;
-use crate::{grammar, text};
 
 pub(super) fn container<'a>(
     service: &'a ComposeService,
@@ -115,7 +115,7 @@ fn security_opt(
         if let Some(file) = file.map(|file| stack.path(file)) {
             let bytes = stack.environment.files.read(&file, FILE_MAX);
             let content = bytes
-                .and_then(|bytes| Ok(text::decode(bytes)?))
+                .and_then(|bytes| Ok(model::bom::decode(&bytes)?))
                 .map_err(|why| format!("read {file}: {why}"))?;
             stack.environment.files.note_source(&file, &content);
             container.options.seccomp = grammar::parse_seccomp_profile(&file, content)?;

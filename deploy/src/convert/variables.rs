@@ -7,7 +7,7 @@ use model::spec::{Labels, Reading};
 use super::context::{ProjectNode, StackContext};
 use crate::compose::{ComposeHook, ComposeService, ComposeVariable};
 use crate::env_file::{add_raw_variables, add_variables};
-use crate::files::{ReadError, read_env_source, read_source};
+use crate::files::{ReadError, read_source};
 
 /// Variables by name. A variable without a value is removed from those of the image.
 type Variables = BTreeMap<String, Option<String>>;
@@ -24,13 +24,7 @@ pub(super) fn of_service(service: &ComposeService, stack: &mut StackContext<'_>)
     let with_own = |name: &str| vars(name).or_else(|| all.get(name).cloned().flatten());
     for (i, file) in service.env_file.iter().enumerate() {
         let name = stack.path(&file.path);
-        // `docker stack deploy` refuses other encodings.
-        let read = if stack.report.reading == Reading::Swarm {
-            read_source
-        } else {
-            read_env_source
-        };
-        match read(stack.environment.files, &name) {
+        match read_source(stack.environment.files, &name) {
             Ok(source) if file.is_raw || stack.report.reading == Reading::Swarm => {
                 add_raw_variables(&source, vars, &mut from_files, stack.report);
             }
@@ -77,7 +71,7 @@ pub(super) fn labels(service: &ComposeService, stack: &mut StackContext<'_>) -> 
     let mut all = Labels::new();
     for (i, file) in service.label_file.iter().enumerate() {
         let name = stack.path(&file.value);
-        match read_env_source(stack.environment.files, &name) {
+        match read_source(stack.environment.files, &name) {
             // As in Compose, these files see no variables of the environment.
             Ok(source) => add_variables(&source, &|_| None, &mut all, stack.report),
             Err(e) => {

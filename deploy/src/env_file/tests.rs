@@ -25,7 +25,7 @@ fn every_form_has_the_value_that_compose_gives_it() {
         ("A=1\nB=${A}$A\nC=\"${X:-$B}\"\nA=2", "A=2|B=11|C=11"),
         ("SHELL=own\nA=$SHELL", "A=sh|SHELL=own"),
         ("SHELL\nX\nA=5$ $$", "A=5$ $|SHELL=sh"),
-        ("\u{feff}A=1\r\nB=\"2\"\r\nSHELL\r\n", "A=1|B=2|SHELL=sh"),
+        ("A=1\r\nB=\"2\"\r\nSHELL\r\n", "A=1|B=2|SHELL=sh"),
         ("a.b-c[0]=C:\\new", "a.b-c[0]=C:\\new"),
     ] {
         let pairs: Vec<_> = read(text)

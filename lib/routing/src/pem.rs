@@ -26,7 +26,10 @@ impl fmt::Debug for PemCertificate {
 pub fn split_pem(text: &str) -> PemCertificate {
     let (mut parts, mut is_certificate) = (PemCertificate::default(), false);
     // `cat` leaves the byte order mark of each file.
-    for line in text.split_inclusive('\n').map(bom::strip) {
+    for line in text
+        .split_inclusive('\n')
+        .map(|line| line.trim_start_matches('\u{feff}'))
+    {
         if let Some((_, label)) = line.split_once("-----BEGIN ") {
             is_certificate = label.starts_with("CERTIFICATE");
         }

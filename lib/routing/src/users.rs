@@ -44,7 +44,9 @@ pub fn check_users(htpasswd: &str) -> Result<(), UsersError> {
 /// Returns the hash of each user. Empty lines and comments are skipped.
 pub fn parse_users(htpasswd: &str) -> Result<BTreeMap<String, PasswordHash>, UsersError> {
     let mut users = BTreeMap::new();
-    for (number, line) in (1..).zip(htpasswd.lines().map(bom::strip).map(str::trim)) {
+    for (number, line) in (1..).zip(htpasswd.lines()) {
+        // `cat` leaves the byte order mark of each file.
+        let line = line.trim_start_matches('\u{feff}').trim();
         if !line.is_empty() && !line.starts_with('#') {
             let parts = line.split_once(':').filter(|(name, _)| !name.is_empty());
             let (name, hash) = parts.ok_or(UsersError::Malformed(number))?;

@@ -16,9 +16,9 @@ pub(crate) fn given_roots(pem: &str, option: &str) -> Result<Vec<CertificateDer<
     let wrong = |why: &dyn std::fmt::Display| {
         format!("the file of {option} cannot be used: {why}: give root certificates in PEM format")
     };
-    let roots: Vec<_> = (CertificateDer::pem_slice_iter(model::bom::strip(pem.as_bytes()))
-        .collect::<Result<_, _>>())
-    .map_err(|e| wrong(&e))?;
+    let text = model::bom::decode(pem.as_bytes()).map_err(|e| wrong(&e))?;
+    let roots: Vec<_> =
+        (CertificateDer::pem_slice_iter(text.as_bytes()).collect::<Result<_, _>>()).map_err(|e| wrong(&e))?;
     for root in &roots {
         RootCertStore::empty().add(root.clone()).map_err(|e| wrong(&e))?;
     }

@@ -15,7 +15,7 @@ const CERTIFICATES: [&str; 2] = ["/etc/rswarm/certs.d", "/etc/docker/certs.d"];
 const FILE_MAX: u64 = 1 << 20;
 
 /// Reads a file with settings or certificates.
-pub(crate) fn read_file(path: &Path) -> io::Result<Vec<u8>> {
+pub(crate) fn read_file(path: &Path) -> io::Result<String> {
     let mut bytes = Vec::new();
     std::fs::File::open(path)?
         .take(FILE_MAX + 1)
@@ -26,7 +26,7 @@ pub(crate) fn read_file(path: &Path) -> io::Result<Vec<u8>> {
             FILE_MAX >> 20
         )));
     }
-    Ok(bytes)
+    model::bom::decode(&bytes).map_err(io::Error::other)
 }
 
 /// Content of the settings file. Every setting has a default, and the file is optional.
@@ -55,7 +55,7 @@ impl Settings {
             ))
         };
         let text = match read_file(path) {
-            Ok(bytes) => String::from_utf8(bytes).map_err(|_| wrong("the file is not UTF-8 text".into()))?,
+            Ok(text) => text,
             Err(e) if e.kind() == io::ErrorKind::NotFound && !asked_for => String::new(),
             Err(e) => return Err(wrong(e.to_string())),
         };
@@ -63,7 +63,6 @@ impl Settings {
     }
 
     fn parse(text: &str) -> Result<Self, String> {
-        let text = model::bom::strip(text);
         let mut settings: Self = toml::from_str(text).map_err(|e| e.to_string().trim_end().to_owned())?;
         settings
             .registries
@@ -80,7 +79,9 @@ mod tests {
     #[test]
     fn the_file_is_read_and_mistakes_are_named_with_their_line() {
         let text = "\u{feff}[registries]\nplain_http = [\"lan:5000\"]\r\n[registries.mirrors]\n\"docker.io\" = [\"mirror.lan\"]\n";
-        let settings = Settings::parse(text).unwrap().registries;
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(file.path(), text).unwrap();
+        let settings = Settings::read(file.path(), true).unwrap().registries;
         assert!(settings.plain_http.contains("lan:5000"));
         assert_eq!(settings.mirrors["docker.io"], ["mirror.lan"]);
         assert_eq!(settings.certificates.len(), 2);

@@ -54,7 +54,7 @@ impl TlsServer {
         ))
     }
 
-    fn read(self, path: &Path) -> Result<Vec<u8>, DaemonError> {
+    fn read(self, path: &Path) -> Result<String, DaemonError> {
         crate::settings::read_file(path).map_err(|error| match error.kind() {
             io::ErrorKind::NotFound => {
                 self.wrong(path, "the file is missing: put it there, or name another folder")
@@ -65,8 +65,7 @@ impl TlsServer {
 
     fn certificates(self, path: &Path) -> Result<Vec<CertificateDer<'static>>, DaemonError> {
         let text = self.read(path)?;
-        let found: Result<Vec<_>, _> =
-            CertificateDer::pem_slice_iter(model::bom::strip(text.as_slice())).collect();
+        let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text.as_bytes()).collect();
         let found = found.map_err(|e| self.wrong(path, e))?;
         if found.is_empty() {
             return Err(self.wrong(path, "it contains no certificate"));
@@ -90,8 +89,7 @@ impl TlsServer {
         let certificate = self.certificates(&folder.join("cert.pem"))?;
         let file = folder.join("key.pem");
         let key = self.read(&file)?;
-        let key = PrivateKeyDer::from_pem_slice(model::bom::strip(key.as_slice()))
-            .map_err(|e| self.wrong(&file, e))?;
+        let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).map_err(|e| self.wrong(&file, e))?;
         let builder = ServerConfig::builder_with_provider(proto::identity::provider());
         let builder = builder
             .with_safe_default_protocol_versions()

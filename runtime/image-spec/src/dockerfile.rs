@@ -123,7 +123,6 @@ pub fn parse(text: &str) -> Result<Dockerfile, Vec<Mistake>> {
             problem: format!("the Dockerfile is larger than {SIZE_MAX} bytes"),
         }]);
     }
-    let text = bom::strip(text);
     let lines: Vec<&str> = text
         .split('\n')
         .map(|l| l.strip_suffix('\r').unwrap_or(l))

@@ -34,7 +34,6 @@ impl IgnoreRules {
     /// # Errors
     /// A sentence with the number of the invalid line, and what is wrong.
     pub fn parse(text: &str) -> Result<Self, InvalidValue> {
-        let text = bom::strip(text);
         let mut rules = Vec::new();
         for (number, line) in text.lines().enumerate() {
             if line.starts_with('#') {

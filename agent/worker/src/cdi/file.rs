@@ -97,8 +97,6 @@ impl DeviceFile {
     /// # Errors
     /// The reason, with the place in the file.
     pub(super) fn parse(text: &str) -> Result<Self, String> {
-        // The reader takes a byte order mark for indentation.
-        let text = model::bom::strip(text);
         let file = simplified(text).and_then(|text| serde_yaml::from_str(&text));
         file.map_err(|e| e.to_string())
     }

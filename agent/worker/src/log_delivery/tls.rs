@@ -123,8 +123,9 @@ fn read_pem<T: PemObject>(path: &str, what: &str) -> Result<Vec<T>, String> {
             format!("it is no regular file of at most {FILE_MAX} bytes"),
         ));
     }
-    let text = fs::read(path).map_err(|e| unusable(path, e))?;
-    let all = T::pem_slice_iter(model::bom::strip(text.as_slice()))
+    let bytes = fs::read(path).map_err(|e| unusable(path, e))?;
+    let text = model::bom::decode(&bytes).map_err(|e| unusable(path, e))?;
+    let all = T::pem_slice_iter(text.as_bytes())
         .collect::<Result<Vec<_>, _>>()
         .ok();
     all.filter(|all| !all.is_empty())

@@ -94,7 +94,8 @@ impl FormTexts {
         } else {
             let file = Source {
                 name: VARIABLES.into(),
-                text: self.variables.clone(),
+                // A pasted text may begin with the byte order mark of its file.
+                text: self.variables.trim_start_matches('\u{feff}').to_owned(),
             };
             source.variables = deploy::read_env_file(&file, &|_| None)?
                 .variables
@@ -118,6 +119,16 @@ impl FormTexts {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn pasted_variables_may_begin_with_a_byte_order_mark() {
+        let texts = FormTexts {
+            variables: "\u{feff}A=1\n".into(),
+            ..FormTexts::default()
+        };
+        let source = texts.written_into(StackSource::default()).unwrap();
+        assert_eq!(Vec::from_iter(source.variables), [("A".into(), "1".into())]);
+    }
 
     #[test]
     fn a_source_comes_back_from_the_form_as_it_was() {

@@ -113,7 +113,7 @@ async fn texts(
         while let Some(piece) = folder.piece(number).await? {
             bytes.extend(piece);
         }
-        let text = deploy::text::decode(bytes)
+        let text = model::bom::decode(&bytes)
             .map_err(|error| Status::invalid_argument(format!("read {name}: {error}")))?;
         found.insert(name.clone(), text);
     }

@@ -10,7 +10,6 @@ use super::parse_subnet;
 use crate::files::Files;
 use crate::grammar::yes;
 use crate::healthcheck::parse_status;
-use crate::text::decode;
 
 /// Parses statuses such as `404,500-599`.
 ///
@@ -38,7 +37,7 @@ pub(crate) fn parse_rate(text: &str) -> Result<RateLimit, String> {
 pub(crate) fn read_page(files: &dyn Files, path: &str) -> Result<String, String> {
     let bytes = files.read(path, ROUTE_PAGE_MAX);
     bytes
-        .and_then(|bytes| Ok(decode(bytes)?))
+        .and_then(|bytes| Ok(model::bom::decode(&bytes)?))
         .map_err(|why| format!("read {path}: {why}"))
 }
 

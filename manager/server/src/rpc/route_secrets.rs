@@ -55,7 +55,8 @@ fn check_users(data: &[u8]) -> Result<(), String> {
 }
 
 fn check_authorities(pem: &[u8]) -> Result<(), String> {
-    let all = CertificateDer::pem_slice_iter(model::bom::strip(pem)).collect::<Result<Vec<_>, _>>();
+    let chain = routing::split_pem(&String::from_utf8_lossy(pem)).chain;
+    let all = CertificateDer::pem_slice_iter(chain.as_bytes()).collect::<Result<Vec<_>, _>>();
     let (usable, _) = rustls::RootCertStore::empty().add_parsable_certificates(all.unwrap_or_default());
     if usable == 0 {
         return Err(

@@ -90,10 +90,12 @@ pub(crate) fn text(folder: &Path, name: &str) -> io::Result<Option<String>> {
     if tree.stat(&real)?.is_none() {
         return Ok(None);
     }
-    let mut text = String::new();
+    let mut bytes = Vec::new();
     let file = fs::File::from(tree.open(&real, OFlags::RDONLY)?);
-    file.take(SIZE_MAX as u64 + 1).read_to_string(&mut text)?;
-    Ok(Some(text))
+    if file.take(SIZE_MAX as u64 + 1).read_to_end(&mut bytes)? > SIZE_MAX {
+        return Err(io::Error::other(format!("it is larger than {SIZE_MAX} bytes")));
+    }
+    bom::decode(&bytes).map(Some).map_err(io::Error::other)
 }
 
 /// Removes the files that `.dockerignore` excludes from the build context. This is necessary for clients that send all

@@ -115,9 +115,12 @@ impl ImageStore {
             .map_err(StoreError::from)?;
         let file = request.file();
         let text = match &request.dockerfile_text {
-            Some(text) => text.clone(),
+            Some(text) => bom::decode(text.as_bytes())
+                .map_err(|e| BuildError::Request(format!("cannot read {file}: {e}")))?,
             None => {
-                let text = context::text(folder, file).map_err(BuildError::Context)?;
+                let text = context::text(folder, file).map_err(|e| {
+                    BuildError::Request(format!("cannot read {file} of the build context: {e}"))
+                })?;
                 context::remove_ignored(folder, file).map_err(BuildError::Request)?;
                 text.ok_or_else(|| {
                     BuildError::Request(format!(

@@ -127,8 +127,9 @@ fn wrong(path: &Path, problem: String) -> RegistryError {
 }
 
 fn read_pem(path: &Path) -> Result<Vec<u8>, pem::Error> {
-    let text = std::fs::read(path).map_err(pem::Error::Io)?;
-    Ok(bom::strip(text.as_slice()).to_vec())
+    let bytes = std::fs::read(path).map_err(pem::Error::Io)?;
+    let text = bom::decode(&bytes).map_err(|e| pem::Error::Io(std::io::Error::other(e)))?;
+    Ok(text.into_bytes())
 }
 
 fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, RegistryError> {

@@ -21,7 +21,7 @@ fn read_text(source: impl Read, name: &str) -> Result<String, Fail> {
     if text.len() as u64 > DOCKERFILE_MAX {
         return Err(Fail::new(format!("{name} is larger than {DOCKERFILE_MAX} bytes")));
     }
-    deploy::text::decode(text).map_err(|e| Fail::new(format!("read {name}: {e}")))
+    model::bom::decode(&text).map_err(|e| Fail::new(format!("read {name}: {e}")))
 }
 
 /// Returns the build context at a path, at the address of a repository, or on standard input (`-`), and sets the Dockerfile in the

@@ -63,7 +63,7 @@ impl SwarmDump {
             ));
         }
         // `cat` leaves the byte order mark of each file between the lists.
-        let text = deploy::text::decode(bytes)
+        let text = model::bom::decode(&bytes)
             .map_err(|e| e.to_string())?
             .replace("\n\u{feff}", "\n");
         for json in serde_json::Deserializer::from_str(&text).into_iter() {

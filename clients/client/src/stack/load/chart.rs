@@ -258,7 +258,7 @@ fn name_in(machine: &Machine, path: &str) -> Result<String, String> {
         }
         read => read.map_err(|why| format!("Chart.yaml: {why}"))?,
     };
-    let text = deploy::text::decode(text).map_err(|why| format!("Chart.yaml: {why}"))?;
+    let text = model::bom::decode(&text).map_err(|why| format!("Chart.yaml: {why}"))?;
     let heading = serde_yaml::from_str::<Heading>(&text).map_err(|why| format!("Chart.yaml: {why}"))?;
     Ok(heading.name)
 }

@@ -84,8 +84,8 @@ fn is_read(entry: &FolderEntry) -> bool {
 }
 
 fn text_of(machine: &Machine, name: &str) -> Result<String, ReadError> {
-    Ok(deploy::text::decode(
-        machine.files.read(&machine.path(name), deploy::FILE_MAX)?,
+    Ok(model::bom::decode(
+        &machine.files.read(&machine.path(name), deploy::FILE_MAX)?,
     )?)
 }
 
@@ -211,7 +211,7 @@ impl ProjectTexts {
             path,
             ..RenderCall::default()
         };
-        let output = deploy::text::decode(machine.render(&call)?).map_err(|why| why.to_string())?;
+        let output = model::bom::decode(&machine.render(&call)?).map_err(|why| why.to_string())?;
         self.sources.extend(rendered_sources(name, &output));
         Ok(())
     }

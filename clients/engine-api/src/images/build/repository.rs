@@ -67,7 +67,7 @@ fn read_dockerfile(folder: &Path, name: &str) -> Option<String> {
     let mut bytes = Vec::new();
     let file = File::open(path).ok()?;
     file.take(DOCKERFILE_MAX).read_to_end(&mut bytes).ok()?;
-    deploy::text::decode(bytes).ok()
+    model::bom::decode(&bytes).ok()
 }
 
 /// Writes the files of a folder to a temporary archive.

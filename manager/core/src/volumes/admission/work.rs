@@ -290,7 +290,7 @@ pub fn back_up_volume(state: &State, reports: &VolumeReports, name: &str, now: T
 fn password_warning(state: &State, secret: &str) -> Option<String> {
     let text = String::from_utf8_lossy(&crate::network::routes::secret_named(state, secret)?.spec.data);
     let value = text.lines().find_map(|line| {
-        let line = model::bom::strip(line).trim_start_matches([' ', '\t']);
+        let line = line.trim_start_matches(['\u{feff}', ' ', '\t']);
         line.trim_start_matches("export ")
             .strip_prefix("RESTIC_PASSWORD=")
     })?;
