@@ -1,8 +1,8 @@
 //! The past use of services and nodes, for charts: an hour by 10 seconds, and a day by 5 minutes. It is only in memory.
 //!
-//! The leader sums the reports of the nodes into one frame per step. A frame has 8 bytes for each service or node that used
-//! anything, and shares the list of their ids with its neighbour. So 10,000 services and 5,000 nodes need 78 MB for both spans,
-//! and 200 services 1 MB. Times come from the wall clock.
+//! The leader sums the reports of the nodes into one frame per step. A frame has 16 bytes for each service or node that used
+//! anything, and shares the list of their ids with its neighbour. So 10,000 services and 5,000 nodes need 156 MB for both spans,
+//! and 200 services 2 MB. Times come from the wall clock.
 
 #[cfg(test)]
 mod tests;
@@ -20,7 +20,7 @@ use crate::traffic::TrafficReport;
 use crate::traffic::autoscale::TaskUsage;
 
 /// Maximum size of the frames of one span, in bytes. Beyond it, the span becomes shorter.
-const BYTES_MAX: usize = 48 << 20;
+const BYTES_MAX: usize = 96 << 20;
 /// Maximum number of routes whose requests are counted in one step.
 const ROUTES_MAX: usize = 20_000;
 /// Maximum length of the name of a route, in bytes: more than a host name and a path may have.
@@ -89,43 +89,41 @@ impl SeriesId {
 #[derive(Debug, Clone, Copy, PartialEq, Default)]
 pub struct MeanUse(pub [f64; 4]);
 
-/// A packed value is a float without a sign, with 6 bits of exponent and 10 of mantissa. It is exact to 0.05 %, and reaches from
-/// 2⁻¹⁵ to 2⁴⁹. This is the number that the upper 22 bits of an `f64` lose.
-const PACKED_OFFSET: u64 = (1023 - 15) << 10;
-
 impl MeanUse {
     fn add(&mut self, more: Self, weight: f64) {
         (self.0.iter_mut().zip(more.0)).for_each(|(sum, more)| *sum += more * weight);
     }
 
-    fn pack(self) -> u64 {
-        let short = |value: f64| ((value.abs().to_bits() + (1 << 41)) >> 42).saturating_sub(PACKED_OFFSET);
-        (self.0.into_iter()).fold(0, |all, value| all << 16 | short(value).min(0xffff))
+    #[allow(
+        clippy::cast_possible_truncation,
+        reason = "a chart needs no more than seven digits"
+    )]
+    fn rounded(self) -> [f32; 4] {
+        self.0.map(|value| value as f32)
     }
 
-    fn unpack(packed: u64) -> Self {
-        Self([48, 32, 16, 0].map(|shift| match packed >> shift & 0xffff {
-            0 => 0.0,
-            short => f64::from_bits((short + PACKED_OFFSET) << 42),
-        }))
+    fn of(stored: [f32; 4]) -> Self {
+        Self(stored.map(f64::from))
     }
 }
 
 type Sums = BTreeMap<SeriesId, MeanUse>;
 
 /// The use of all services and nodes during one step.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq)]
 pub struct StepUse {
     /// The series that used anything.
     pub series: Arc<[SeriesId]>,
-    /// The packed use of each series.
-    pub values: Arc<[u64]>,
+    /// The [`MeanUse`] of each series.
+    pub values: Arc<[[f32; 4]]>,
 }
 
 impl StepUse {
     fn of(sums: &Sums) -> Self {
-        let packed = sums.iter().map(|(id, sum)| (*id, sum.pack()));
-        let (series, values): (Vec<_>, Vec<_>) = packed.filter(|(_, value)| *value != 0).unzip();
+        let rounded = sums.iter().map(|(id, sum)| (*id, sum.rounded()));
+        let (series, values): (Vec<_>, Vec<_>) = rounded
+            .filter(|(_, used)| used.iter().any(|value| *value > 0.0))
+            .unzip();
         Self {
             series: series.into(),
             values: values.into(),
@@ -181,7 +179,7 @@ impl PastUse {
         let (mut sums, count) = (Sums::new(), self.parts_of(ended).count());
         for frame in self.parts_of(ended) {
             for (id, value) in frame.series.iter().zip(&*frame.values) {
-                (sums.entry(*id).or_default()).add(MeanUse::unpack(*value), 1.0 / count as f64);
+                (sums.entry(*id).or_default()).add(MeanUse::of(*value), 1.0 / count as f64);
             }
         }
         if count > 0 {
@@ -211,7 +209,7 @@ impl PastUse {
             }
             let mut sum = MeanUse::default();
             let values = places.1.iter().filter_map(|place| frame.values.get(*place));
-            values.for_each(|value| sum.add(MeanUse::unpack(*value), 1.0));
+            values.for_each(|value| sum.add(MeanUse::of(*value), 1.0));
             sum
         };
         // The day ends with the present step, of which the hour has the first parts.

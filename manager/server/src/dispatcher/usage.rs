@@ -120,7 +120,7 @@ impl UsageHistory {
                 for frame in frames {
                     let used = StepUse {
                         series: frame.series.into_iter().map(SeriesId).collect(),
-                        values: frame.values.into(),
+                        values: frame.values.as_chunks().0.into(),
                     };
                     Arc::make_mut(&mut past).insert(span, frame.step, used);
                 }

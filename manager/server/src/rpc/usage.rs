@@ -24,7 +24,7 @@ use crate::clock::wall_clock;
 use crate::leader::write_queue::WriteError;
 use crate::node::Manager;
 
-/// A reply to another manager ends after this many values, which take 256 KiB.
+/// A reply to another manager ends after the values of this many series, which take 384 KiB.
 const COPIED_VALUES_MAX: usize = 16_384;
 /// Maximum number of deploys in a reply. More marks would hide a chart.
 const DEPLOYS_MAX: usize = 100;
@@ -96,7 +96,7 @@ impl Usage for UsageRpc {
         let frames = fitting.map(|(step, frame)| UsageFrame {
             step,
             series: frame.series.iter().map(|id| id.0).collect(),
-            values: frame.values.to_vec(),
+            values: frame.values.as_flattened().to_vec(),
         });
         let frames = frames.collect();
         Ok(Response::new(CopyUsageReply { frames }))

@@ -26,21 +26,6 @@ fn cpus(past: &PastUse, span: UsageSpan, step: u64) -> Vec<Option<f64>> {
 }
 
 #[test]
-fn a_packed_value_is_exact_to_a_thousandth() {
-    let used = [0.0013, 3.7e12, 123_456.0, 0.1];
-    let back = MeanUse::unpack(MeanUse(used).pack()).0;
-    assert!(
-        used.iter().zip(back).all(|(a, b)| (b / a - 1.0).abs() < 0.001),
-        "{back:?}"
-    );
-    assert_eq!(MeanUse([0.0, 1e-9, 0.0, 0.0]).pack(), 0);
-    assert_eq!(
-        MeanUse([f64::INFINITY, 0.0, 0.0, 1e300]).pack(),
-        0xffff_0000_0000_ffff
-    );
-}
-
-#[test]
 fn the_reports_of_nodes_become_the_use_of_services_and_nodes() {
     let (mut sim, mut present) = (Sim::new(2), PresentUse::default());
     let mut web = spec("web:1", 2);
@@ -133,5 +118,5 @@ fn the_memory_has_a_bound_that_the_largest_cluster_keeps() {
         changing.insert(UsageSpan::Hour, step, frame.clone());
     }
     assert_eq!(steady.spans[0].len(), 360);
-    assert_eq!(changing.spans[0].len(), BYTES_MAX / (15_000 * 16));
+    assert_eq!(changing.spans[0].len(), BYTES_MAX / (15_000 * 24));
 }
