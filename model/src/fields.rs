@@ -1,11 +1,16 @@
-//! The fields of specs: those in which two specs differ, and the size of all of them.
+//! The fields of specs: those in which two specs differ, the size of all of them, and the merge of an edit.
+//!
+//! The types of the specs implement these traits with [`model_derive::Spec`].
 
-mod names;
+pub mod merge;
+pub(crate) mod names;
 
 mod flatten;
 mod size;
 
+pub(crate) use flatten::below;
 pub use flatten::{Difference, Fields, Flatten, differences};
+pub(crate) use size::with_length;
 pub use size::{EncodedSize, SPEC_BYTES_MAX};
 
 /// Number of digits of a digest that tell two images apart.

@@ -1,7 +1,7 @@
 //! The data types of rswarm: ids, units, specs, objects and task states.
 //!
 //! All crates use these types. The code here reads no clock, opens no file, starts no process and logs nothing. No type
-//! depends on the way in which messages or files encode it.
+//! depends on the way in which messages or files encode it; a spec only names the fields of its message, for `proto`.
 #![forbid(unsafe_code)]
 #![deny(clippy::wildcard_enum_match_arm)]
 

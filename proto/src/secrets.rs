@@ -1,8 +1,8 @@
 //! Hides the secrets in the replies that a viewer gets.
 //!
 //! The lists in this file name each field of each message that an rpc with the permission `VIEW` returns. So a new field does not
-//! compile until it is classified: add its name if everybody may see it, or `name: function` if it may contain a secret. The options of
-//! containers are classified beside their conversion.
+//! compile until it is classified: add its name if everybody may see it, or `name: function` if it may contain a secret. The fields of a
+//! spec are classified where `model` declares them, with `#[spec(visible)]` or `#[spec(hide = function)]`.
 
 use std::collections::BTreeMap;
 use std::convert::identity;
@@ -32,7 +32,7 @@ pub(crate) fn hide<M: WireMessage + Classified>(encoded: &[u8]) -> Result<Vec<u8
         .to_encoded())
 }
 
-fn nothing<T: Default>(_: T) -> T {
+pub(crate) fn nothing<T: Default>(_: T) -> T {
     T::default()
 }
 
@@ -41,11 +41,11 @@ fn variable(entry: &str) -> String {
 }
 
 /// Keeps only the names of environment variables.
-fn variables(entries: Vec<String>) -> Vec<String> {
+pub(crate) fn variables(entries: Vec<String>) -> Vec<String> {
     entries.into_iter().map(|entry| variable(&entry)).collect()
 }
 
-/// Keeps only the names of headers. An empty value stays, because it removes its header.
+/// Keeps only the names of headers, which often carry a token for the tasks. An empty value stays, because it removes its header.
 pub(crate) fn header_values(mut headers: BTreeMap<String, String>) -> BTreeMap<String, String> {
     for value in headers.values_mut().filter(|value| !value.is_empty()) {
         *value = HIDDEN.into();
@@ -63,7 +63,7 @@ fn pair_values(mut headers: Vec<types::Pair>) -> Vec<types::Pair> {
 
 /// Hides the options of a volume or log driver. Passwords and tokens can be in any of them, also inside an address, so only the
 /// type of the file system stays.
-fn options(mut options: BTreeMap<String, String>) -> BTreeMap<String, String> {
+pub(crate) fn options(mut options: BTreeMap<String, String>) -> BTreeMap<String, String> {
     for (_, value) in options.iter_mut().filter(|(name, _)| *name != "type") {
         *value = HIDDEN.into();
     }
@@ -137,18 +137,18 @@ impl<T: Classified> Classified for BTreeMap<String, T> {
 
 macro_rules! field {
     ($value:expr) => {
-        $value.for_viewer()
+        $crate::secrets::Classified::for_viewer($value)
     };
-    ($value:expr, $hide:ident) => {
+    ($value:expr, $hide:path) => {
         $hide($value)
     };
 }
 
 macro_rules! classify {
-    ($($message:ty { $($name:ident $(: $hide:ident)?),* })*) => {$(
-        impl Classified for $message {
+    ($($message:ty { $($name:ident $(: $hide:path)?),* })*) => {$(
+        impl $crate::secrets::Classified for $message {
             fn for_viewer(self) -> Self {
-                Self { $($name: field!(self.$name $(, $hide)?)),* }
+                Self { $($name: $crate::secrets::field!(self.$name $(, $hide)?)),* }
             }
         }
     )*};
@@ -167,56 +167,17 @@ macro_rules! classify_oneof {
 }
 
 classify! {
-    types::ServiceSpec { name, labels, task, mode, update, rollback, endpoint, autoscale, rebalance_on_join, schedule, routes, logins, allow_from, discovery, slots, is_confined, renews_image, unsent, exposed_ports }
-    types::Discovery { namespace, names, reach, allow_stacks }
-    types::DiscoveryName { name, mode, task_names, slot, own_address, ports }
-    types::DiscoveryPort { name, protocol, port, target }
-    types::SlotRules { ordered, patient, max_surge, max_unavailable, run_timeout_ns }
-    types::Autoscale { min, max, cpu_percent, memory_percent, scale_down_after_ns, requests, idle_after_ns }
     types::ServiceMode { mode }
     types::ReplicatedJob { completions, max_concurrent }
-    types::Schedule { cron, timezone, concurrency, history, starting_deadline_ns }
-    types::TaskSpec {
-        container, resources, restart, placement, networks, log, force_update, stop_after_ns, priority, depends_on, host_network,
-        no_network, available_at_start, container_name, companions, share_processes, own_users
-    }
-    types::Companion { name, role, own_restart, container, resources }
-    types::Dependency { service, condition, optional, restart }
-    types::ContainerSpec {
-        image, command, args, env: variables, hostname, dir, user, groups, tty, open_stdin, read_only, init, labels, mounts,
-        secrets, configs, healthcheck, hosts, dns, stop_signal, stop_grace_ns, cap_add, cap_drop, ulimits, sysctls, oom_score_adj,
-        readiness, pre_start, post_start, pre_stop, no_new_privileges, options, no_entrypoint, startup
-    }
-    types::Hook { command, user, dir, env: variables }
     types::Pair { name, value }
-    types::Mount { target, read_only, kind }
     types::VolumeMount { name, no_copy, subpath, driver, options: options, labels }
     types::BindMount { source, propagation, non_recursive, create_source }
-    types::TmpfsMount { size_bytes, mode, uid, gid, exec, scratch }
     types::ScratchMount { name, in_memory, size_bytes, subpath }
     types::FileRef { id, name, target, uid, gid, mode, variable }
-    types::Healthcheck { test, interval_ns, timeout_ns, retries, start_period_ns, start_interval_ns, net, delay_ns, assume_healthy, successes }
     types::HttpProbe { port, path, status_first, status_last, headers: pair_values, https }
     types::GrpcProbe { port, service }
-    types::DnsConfig { servers, search, options }
-    types::Ulimit { name, soft, hard }
-    types::Resources { limits, reservations }
-    types::Limits { nano_cpus, memory_bytes, pids, generic, disk_bytes, swap_bytes }
     types::GenericResource { kind, count, names }
-    types::LogDriver { name, options: options }
-    types::UpdateConfig {
-        parallelism, delay_ns, monitor_ns, failure_action, max_failure_ratio, order, canary, progress_deadline_ns,
-        is_stop_first_explicit, canary_weight, judges_canaries
-    }
-    types::RestartPolicy { condition, delay_ns, max_attempts, window_ns, max_delay_ns, reset_after_ns }
-    types::Placement { constraints, spread, max_replicas_per_node, platforms, strategy, affinity, image_architecture }
-    types::Platform { os, arch }
-    types::NetworkAttachment { network, name, aliases, address, address6, encrypted, gw_priority, driver_options }
-    types::EndpointSpec { dnsrr, ports }
-    types::PortSpec { name, protocol, target, published, host_mode, host_ip, proxy, published_end }
-    types::NetworkSpec { name, labels, driver, options, internal, attachable, ingress, ipv6, subnets, gateways, ranges, reserved }
     types::SecretSpec { name, labels: secret_labels, data: nothing, template, driver, generated: generated_state }
-    types::SecretDriver { name, options: options }
     types::ConfigSpec { name, labels, data: nothing, template }
     types::NodeSpec { labels, availability, manager, drain }
     types::NodeDrain { order, deadline_ns, deadline_at_ms }

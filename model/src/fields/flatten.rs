@@ -50,7 +50,7 @@ struct Field {
 
 impl Fields {
     /// Adds a value that is always shown.
-    pub(super) fn set(&mut self, path: &str, text: impl Into<String>) {
+    pub(crate) fn set(&mut self, path: &str, text: impl Into<String>) {
         self.value(path, text, false);
     }
 
@@ -97,7 +97,7 @@ impl Fields {
 }
 
 /// Returns the path of a field of the part at `path`. A field without a name has the path of its part.
-pub(super) fn below(path: &str, name: &str) -> String {
+pub(crate) fn below(path: &str, name: &str) -> String {
     let dot = if path.is_empty() || name.is_empty() {
         ""
     } else {

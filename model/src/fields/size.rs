@@ -29,7 +29,7 @@ fn number(value: u64) -> usize {
 }
 
 /// The size of a text or of a group of fields with so many bytes.
-pub(super) fn with_length(bytes: usize) -> usize {
+pub(crate) fn with_length(bytes: usize) -> usize {
     number(bytes as u64) + bytes
 }
 

@@ -20,18 +20,23 @@ pub const JOINED_LABEL: &str = "rswarm.project.joined";
 pub const LAST_GRACE: Duration = Duration::from_secs(2);
 
 /// A further container of a task. It has the network, the host name and the IPC namespace of the first container.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, model_derive::Spec)]
 pub struct Companion {
     /// Name of the container, which is unique in the task.
+    #[spec(visible, diff = in_path)]
     pub name: String,
     /// When the container runs.
+    #[spec(visible)]
     pub role: CompanionRole,
     /// Makes a sidecar independent: it restarts by this condition, and its failure neither ends the task nor closes its ports.
     /// It has no effect in a job.
+    #[spec(visible)]
     pub own_restart: Option<RestartCondition>,
     /// The container.
+    #[spec(visible, name = "", merge = by_field)]
     pub container: ContainerSpec,
     /// Limits and reservations of the container.
+    #[spec(visible, merge = by_field)]
     pub resources: Resources,
 }
 
@@ -60,7 +65,7 @@ impl Companion {
 }
 
 /// When a companion runs. Those with the roles `Init` and `Early` start one after the other, in the order of the spec.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, model_derive::Spec)]
 pub enum CompanionRole {
     /// It must end with success before the next container starts.
     Init,

@@ -6,20 +6,24 @@ use super::{RestartCondition, ServiceSpec};
 pub const DEPENDENCIES_MAX: usize = 500;
 
 /// A condition on another service. It must be satisfied before the first task of a service runs.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Default, model_derive::Spec)]
 pub struct Dependency {
     /// Full name of the other service.
+    #[spec(visible, diff = in_path)]
     pub service: String,
     /// The condition that the other service must satisfy.
+    #[spec(visible, name = "")]
     pub condition: DependencyCondition,
     /// Whether the dependency is ignored as long as the other service does not exist.
+    #[spec(visible)]
     pub optional: bool,
     /// Whether the tasks of the service are replaced after those of the other service were replaced.
+    #[spec(visible)]
     pub restart: bool,
 }
 
 /// The state that a service must reach before the services that depend on it can start.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, model_derive::Spec)]
 pub enum DependencyCondition {
     /// At least one task of the service runs. For a job, or a service whose tasks end, a completed task counts, too.
     #[default]

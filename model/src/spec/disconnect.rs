@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 /// What happens to a task whose node reaches no manager.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, model_derive::Spec)]
 pub enum OnDisconnect {
     /// The task continues to run. The manager creates a replacement as soon as the node counts as down, so the slot may
     /// have two live tasks until the node is back.
@@ -12,7 +12,8 @@ pub enum OnDisconnect {
     Keep,
     /// The node stops the task after this time without a manager, at least [`STOP_AFTER_MIN`]. The manager waits
     /// [`OnDisconnect::replace_after`] before it creates a replacement, so that the slot never has two live tasks.
-    StopAfter(Duration),
+    #[spec(name = "stop")]
+    StopAfter(#[spec(name = "after")] Duration),
 }
 
 /// Shortest time of [`OnDisconnect::StopAfter`]. A node needs about two heartbeats to notice that it is cut off, and

@@ -17,15 +17,19 @@ pub fn reached_network(stack: &str) -> String {
 }
 
 /// The names under which the tasks of the same stack find a service. Tasks that reach the stack see their longer forms.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, model_derive::Spec)]
 pub struct Discovery {
     /// Gives each name its longer forms, up to `web.NAMESPACE.svc.cluster.local`; empty: there are none.
+    #[spec(visible)]
     pub namespace: String,
     /// The names. They take precedence over aliases and over the names of services.
+    #[spec(visible)]
     pub names: Vec<DiscoveryName>,
     /// The other stacks whose names the tasks find. In the network of each, they see no other name, and have no host name.
+    #[spec(visible)]
     pub reach: Vec<String>,
     /// The stacks whose tasks may connect although `allow_from` does not name them; [`ANY_STACK`] stands for all that reach this one.
+    #[spec(visible)]
     pub allow_stacks: Vec<String>,
 }
 
@@ -107,24 +111,30 @@ impl ServiceSpec {
 }
 
 /// One name of a service inside its stack.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, model_derive::Spec)]
 pub struct DiscoveryName {
     /// One DNS label in lower case.
+    #[spec(visible, diff = in_path)]
     pub name: String,
     /// The addresses that the name means.
+    #[spec(visible, name = "")]
     pub mode: NameMode,
     /// Whether each task behind the name is also `HOSTNAME.NAME`.
+    #[spec(visible)]
     pub task_names: bool,
     /// The only slot whose tasks are behind the name; 0: all slots.
+    #[spec(visible)]
     pub slot: u32,
     /// Whether the name means a virtual address of its own, which leads to its tasks and outlives them.
+    #[spec(visible)]
     pub own_address: bool,
     /// The ports behind the name.
+    #[spec(visible)]
     pub ports: Vec<DiscoveryPort>,
 }
 
 /// The addresses that a name means.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, model_derive::Spec)]
 pub enum NameMode {
     /// The virtual address of the service.
     #[default]
@@ -136,14 +146,18 @@ pub enum NameMode {
 }
 
 /// A port behind a name.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, model_derive::Spec)]
 pub struct DiscoveryPort {
     /// The name in SRV records; empty: the port has none.
+    #[spec(visible, last)]
     pub name: String,
     /// TCP or UDP.
+    #[spec(visible, diff = in_path)]
     pub protocol: Protocol,
     /// The port at the virtual address.
+    #[spec(visible, diff = in_path)]
     pub port: u16,
     /// The port at which the tasks listen.
+    #[spec(visible)]
     pub target: u16,
 }

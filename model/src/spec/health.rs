@@ -10,30 +10,40 @@ pub const PROBE_HEADERS_MAX: usize = 32;
 
 /// A health check or readiness check. If a duration or the number of retries is zero, the default applies. Defaults of
 /// health checks are those of Docker; defaults of readiness checks are in brackets.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, model_derive::Spec)]
 pub struct Healthcheck {
     /// The command that checks the container: `["NONE"]`, `["CMD", …]` or `["CMD-SHELL", text]`. Empty: `net`, or the
     /// command of the image.
+    #[spec(visible)]
     pub test: Vec<String>,
     /// A probe over the container's network. It replaces a command in the container.
+    #[spec(visible, name = "probe")]
     pub net: Option<NetProbe>,
     /// Time between two probes; zero: 30 s (5 s).
+    #[spec(visible, wire = interval_ns)]
     pub interval: Duration,
     /// Maximum duration of one probe; zero: 30 s (5 s).
+    #[spec(visible, wire = timeout_ns)]
     pub timeout: Duration,
     /// Number of failures in a row after which the container is unhealthy or not ready; zero: 3.
+    #[spec(visible)]
     pub retries: u32,
     /// Time after the start of the container in which failures do not count; zero: none. Readiness checks have no such
     /// time, because a new task is not ready before its first success anyway.
+    #[spec(visible, wire = start_period_ns)]
     pub start_period: Duration,
     /// Time between two probes in the start period; zero: 5 s. (For a readiness check: until the first success; zero: 1
     /// s.)
+    #[spec(visible, wire = start_interval_ns)]
     pub start_interval: Duration,
     /// Time after the start of the container without any probe.
+    #[spec(visible, wire = delay_ns)]
     pub delay: Duration,
     /// Whether the container is healthy until it fails the check, instead of after its first success. Only for health checks.
+    #[spec(visible)]
     pub assume_healthy: bool,
     /// Number of successes in a row after which the check passes; zero: 1.
+    #[spec(visible)]
     pub successes: u32,
 }
 
@@ -41,7 +51,7 @@ pub struct Healthcheck {
 ///
 /// The node sends the probe from the container's network namespace to the first address of the task, because a program
 /// that listens only on 127.0.0.1 serves no clients. A task without an address is probed at 127.0.0.1.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, model_derive::Spec)]
 pub enum NetProbe {
     /// An HTTP GET request. The probe succeeds if the response has one of the statuses in `status`. Redirects are not
     /// followed.

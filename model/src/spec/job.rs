@@ -6,18 +6,23 @@ use std::time::Duration;
 pub const SUSPENDED_LABEL: &str = "rswarm.suspended";
 
 /// The schedule of a job, and the rules for its runs.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, model_derive::Spec)]
 pub struct Schedule {
     /// The times at which runs begin: five fields of cron(8), or six with seconds before them, or a nickname such as
     /// `@daily`.
+    #[spec(visible)]
     pub cron: String,
     /// Time zone of the schedule, by its name in the IANA database; empty: UTC.
+    #[spec(visible)]
     pub timezone: String,
     /// What happens when a run is due while another run of the job is active.
+    #[spec(visible)]
     pub concurrency: Concurrency,
     /// Number of ended runs that are stored, 1 to [`HISTORY_MAX`].
+    #[spec(visible)]
     pub history: u32,
     /// A run that could not begin for this time is skipped; zero: a run begins however late it is.
+    #[spec(visible, wire = starting_deadline_ns)]
     pub starting_deadline: Duration,
 }
 
@@ -29,7 +34,7 @@ pub const HISTORY_MAX: u32 = 100;
 pub const RUNS_ACTIVE_MAX: usize = 10;
 
 /// What happens when a run of a job is due while another run is active.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, model_derive::Spec)]
 pub enum Concurrency {
     /// The new run is skipped.
     #[default]

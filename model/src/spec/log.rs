@@ -30,11 +30,13 @@ const WITHOUT_EFFECT: [&str; 5] = ["compress", "env", "env-regex", "max-buffer-s
 const ONLY_FOR_SENDERS: [&str; 3] = ["labels", "labels-regex", "tag"];
 
 /// The log driver of a container.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, model_derive::Spec)]
 pub struct LogDriver {
     /// Name of the log driver: `json-file` (also if empty), `local`, `none`, `journald`, `syslog`, `gelf` or `fluentd`.
+    #[spec(visible, name = "driver")]
     pub name: String,
     /// Options of the log driver, such as `max-size` and `max-file`.
+    #[spec(hide = options)]
     pub options: BTreeMap<String, String>,
 }
 

@@ -44,34 +44,46 @@ impl Family {
 }
 
 /// A network as the user wants it.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, model_derive::Spec)]
 pub struct NetworkSpec {
     /// Name of the network. It is unique in the cluster.
+    #[spec(visible)]
     pub name: String,
     /// Labels of the network.
+    #[spec(visible, merge = map)]
     pub labels: Labels,
     /// Name of the network driver. `overlay` (also when empty) is the only one.
+    #[spec(visible)]
     pub driver: String,
     /// Options of the network driver, such as `encrypted`.
+    #[spec(visible, merge = map)]
     pub options: BTreeMap<String, String>,
     /// Whether tasks cannot reach addresses outside the cluster through this network.
+    #[spec(visible)]
     pub internal: bool,
     /// Whether containers that do not belong to a service may join the network.
+    #[spec(visible)]
     pub attachable: bool,
     /// Whether this is the network for published ports. A cluster has exactly one.
+    #[spec(visible)]
     pub ingress: bool,
     /// Whether the network has IPv6 addresses in addition to IPv4.
+    #[spec(visible)]
     pub ipv6: bool,
     /// Subnets that the user requests. If no IPv4 subnet is requested, the cluster takes one from its address pools. If
     /// no IPv6 subnet is requested, the cluster takes one from its own IPv6 prefix.
+    #[spec(visible)]
     pub subnets: Vec<IpNet>,
     /// Addresses of the host in the subnets, one a subnet at most. Only networks of one host have a choice; absent: the
     /// first address.
+    #[spec(visible)]
     pub gateways: Vec<IpAddr>,
     /// Parts of the subnets from which containers get their addresses, one a subnet at most; absent: the whole subnet.
+    #[spec(visible)]
     pub ranges: Vec<IpNet>,
     /// Name → address that no container gets, because a device outside of the host has it. Only for networks of one
     /// host.
+    #[spec(visible)]
     pub reserved: BTreeMap<String, IpAddr>,
 }
 
@@ -175,22 +187,28 @@ impl NetworkSpec {
 }
 
 /// The connection of a service's tasks to one network.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, model_derive::Spec)]
 pub struct NetworkAttachment {
     /// Id of the network. In a request, [`NetworkId::NIL`] asks the manager to find the network by `name`.
+    #[spec(own_conversion, name = "id")]
     pub network: NetworkId,
     /// Name of the network, for messages and for finding its id.
+    #[spec(visible, diff = in_path)]
     pub name: String,
     /// Whether packets between hosts are encrypted in this network. The manager sets this field. It is stored here
     /// because tasks may outlive a removed network.
+    #[spec(visible)]
     pub encrypted: bool,
     /// Additional names of the service in this network.
+    #[spec(visible, merge = words)]
     pub aliases: Vec<String>,
     /// IPv4 address that the user requests as the virtual address of the service in this network; absent: the cluster
     /// chooses one.
+    #[spec(visible)]
     pub address: Option<Ipv4Addr>,
     /// IPv6 address that the user requests as the virtual address of the service in this network; absent: the cluster
     /// chooses one if the network has IPv6.
+    #[spec(visible)]
     pub address6: Option<Ipv6Addr>,
 }
 
@@ -205,42 +223,52 @@ impl NetworkAttachment {
 }
 
 /// How clients reach a service: by its name and its published ports.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, model_derive::Spec)]
 pub struct EndpointSpec {
     /// Whether the name of the service resolves to a virtual address or to the addresses of its tasks.
+    #[spec(visible, wire = dnsrr, name = "endpoint_mode")]
     pub mode: EndpointMode,
     /// Published ports of the service.
+    #[spec(visible, merge = ports)]
     pub ports: Vec<PortSpec>,
 }
 
 /// The addresses to which the name of a service resolves.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, model_derive::Spec)]
 pub enum EndpointMode {
     /// One virtual address of the service for each protocol version.
     #[default]
     Vip,
     /// The addresses of the service's tasks.
+    #[spec(name = "dnsrr")]
     DnsRr,
 }
 
 /// One published port of a service.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, model_derive::Spec)]
 pub struct PortSpec {
     /// Name of the port in SRV records; may be empty.
+    #[spec(visible, last)]
     pub name: String,
     /// Protocol of the port.
+    #[spec(visible, diff = in_path)]
     pub protocol: Protocol,
     /// Port on which the container listens.
+    #[spec(visible, diff = in_path)]
     pub target: u16,
     /// Port that is published on the nodes; 0: the cluster chooses one from 30000-32767. In mode `host`, 0 gives each
     /// task a port of its own.
+    #[spec(visible)]
     pub published: u16,
     /// Whether the port is published on all nodes or only on the nodes of the tasks.
+    #[spec(visible, wire = host_mode)]
     pub mode: PublishMode,
     /// Address of the node on which the port is published; empty: all addresses of the node.
+    #[spec(visible)]
     pub host_ip: String,
     /// Whether each connection to a task starts with a PROXY protocol v2 header, which contains the address of the
     /// client.
+    #[spec(visible)]
     pub proxy: bool,
 }
 
@@ -303,7 +331,7 @@ impl Protocol {
 }
 
 /// The nodes on which a port is published.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, model_derive::Spec)]
 pub enum PublishMode {
     /// The port is published on all nodes, and connections go to any task of the service.
     #[default]

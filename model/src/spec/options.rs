@@ -15,69 +15,100 @@ const DISK_WEIGHTS: RangeInclusive<u64> = 10..=1_000;
 const SWAPPINESS_MAX: u32 = 100;
 
 /// Privileges, devices, namespaces and shares of a container. Zero and an empty text mean the default.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, model_derive::Spec)]
 pub struct ContainerOptions {
     /// Whether the container has all capabilities and devices, and no filter for system calls.
+    #[spec(visible)]
     pub privileged: bool,
     /// Devices of the node that the container may use.
+    #[spec(visible)]
     pub devices: Vec<Device>,
     /// Rules for the access to further devices, such as `c 189:* rmw`.
+    #[spec(visible, name = "device_cgroup_rules")]
     pub device_rules: Vec<String>,
     /// Namespace for processes.
+    #[spec(visible)]
     pub pid: SharedNamespace,
     /// Namespace for shared memory, semaphores and message queues.
+    #[spec(visible)]
     pub ipc: SharedNamespace,
     /// Whether the container has the host name of its node.
+    #[spec(own_conversion)]
     pub uts_of_host: bool,
     /// Whether the container sees all cgroups of its node.
+    #[spec(own_conversion)]
     pub cgroups_of_host: bool,
     /// Path or systemd slice below which the container gets its cgroup.
+    #[spec(visible)]
     pub cgroup_parent: String,
     /// Filter for system calls.
+    #[spec(visible)]
     pub seccomp: Seccomp,
     /// Name of a loaded AppArmor profile, or `unconfined`.
+    #[spec(visible)]
     pub apparmor: String,
     /// Whether the container sees all of `/proc` and `/sys`.
+    #[spec(visible)]
     pub unmasked: bool,
     /// Domain name of the container.
+    #[spec(visible)]
     pub domainname: String,
     /// Size of `/dev/shm`; the default is 64 MiB.
+    #[spec(visible, wire = shm_bytes)]
     pub shm_size: Bytes,
     /// Weight of the container when the CPUs are busy; the default is 1024.
+    #[spec(visible)]
     pub cpu_shares: u64,
     /// CPUs that the container may use, such as `0-2,7`.
+    #[spec(visible)]
     pub cpuset_cpus: String,
     /// Memory nodes that the container may use, such as `0,1`.
+    #[spec(visible)]
     pub cpuset_mems: String,
     /// Memory that the kernel leaves to the container when the node runs short of it. The scheduler does not count it.
+    #[spec(visible, wire = memory_reservation_bytes)]
     pub memory_reservation: Bytes,
     /// How readily the kernel swaps the memory of the container; absent: as the node says.
+    #[spec(visible)]
     pub memory_swappiness: Option<u32>,
     /// Whether the container waits for free memory at its limit, instead of losing a process.
+    #[spec(visible)]
     pub oom_kill_disable: bool,
     /// Weight of the container when the disks are busy; the default is 500.
+    #[spec(visible)]
     pub disk_weight: u32,
     /// Limits for the traffic with single disks.
+    #[spec(visible)]
     pub disks: Vec<DiskLimits>,
     /// MAC address of the container. Not for services.
+    #[spec(visible)]
     pub mac_address: String,
     /// Containers whose volumes are mounted too, as `NAME[:ro]`. Not for services.
+    #[spec(visible)]
     pub volumes_from: Vec<String>,
     /// Names for other containers, as `NAME:ALIAS`. Not for services.
+    #[spec(visible)]
     pub links: Vec<String>,
     /// Mounted files of other images. Not for services.
+    #[spec(visible)]
     pub image_mounts: Vec<ImageMount>,
     /// Whether `$(NAME)` in variables, command and arguments stands for the value of an earlier variable.
+    #[spec(visible)]
     pub expand_variables: bool,
     /// A further group of the process, which owns its volumes, secrets and configs.
+    #[spec(visible)]
     pub fs_group: Option<u32>,
     /// Whether the start fails if the user is root.
+    #[spec(visible)]
     pub non_root: bool,
     /// Whether a missing subpath of a volume is created. Such a subpath may be a template.
+    #[spec(visible)]
     pub create_subpaths: bool,
     /// Whether every user can write to a new volume that the image does not fill.
+    #[spec(visible)]
     pub open_new_volumes: bool,
     /// The first group of the process. Unlike a group in `user`, it leaves the user its groups from the image.
+    #[spec(visible)]
     pub primary_group: Option<u32>,
 }
 
@@ -255,15 +286,16 @@ fn list(items: impl IntoIterator<Item = impl ToString>) -> String {
 }
 
 /// The owner of a namespace that a container uses.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, model_derive::Spec)]
 pub enum SharedNamespace {
     /// The container itself. Other containers may join it.
     #[default]
+    #[spec(name = "private")]
     Own,
     /// The node.
     Host,
     /// Another container of the node, by its name or ID.
-    Container(String),
+    Container(#[spec(name = "container")] String),
 }
 
 impl FromStr for SharedNamespace {
@@ -290,7 +322,7 @@ impl fmt::Display for SharedNamespace {
 }
 
 /// The system calls that a container may use.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, model_derive::Spec)]
 pub enum Seccomp {
     /// Those of Docker's default profile. A privileged container may use all.
     #[default]
@@ -298,7 +330,7 @@ pub enum Seccomp {
     /// All system calls.
     Unconfined,
     /// Those of a profile in Docker's JSON.
-    Profile(String),
+    Profile(#[spec(name = "profile")] String),
 }
 
 impl Seccomp {
@@ -323,13 +355,16 @@ impl From<String> for Seccomp {
 }
 
 /// A device of the node that a container may use.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, model_derive::Spec)]
 pub struct Device {
     /// Path on the node, or the name of a device that its vendor describes, such as `nvidia.com/gpu=0`.
+    #[spec(visible)]
     pub host: String,
     /// Path in the container; empty: the same path.
+    #[spec(visible, diff = in_path)]
     pub container: String,
     /// What the container may do, as a part of `rwm` (read, write, make); empty: everything.
+    #[spec(visible)]
     pub access: String,
 }
 
@@ -402,32 +437,42 @@ fn check_device_rule(text: &str) -> Result<(), String> {
 }
 
 /// Limits for the traffic of a container with one disk; zero: no limit.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, model_derive::Spec)]
 pub struct DiskLimits {
     /// Device file of the disk, such as `/dev/sda`.
+    #[spec(visible, diff = in_path)]
     pub path: String,
     /// Weight for this disk, instead of [`ContainerOptions::disk_weight`].
+    #[spec(visible)]
     pub weight: u64,
     /// Bytes that the container may read each second.
+    #[spec(visible)]
     pub read_bytes: u64,
     /// Bytes that the container may write each second.
+    #[spec(visible)]
     pub write_bytes: u64,
     /// Number of times that the container may read each second.
+    #[spec(visible)]
     pub read_operations: u64,
     /// Number of times that the container may write each second.
+    #[spec(visible)]
     pub write_operations: u64,
 }
 
 /// The files of another image in a container. They are read-only.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, model_derive::Spec)]
 pub struct ImageMount {
     /// Name or ID of the image, as the user wrote it.
+    #[spec(visible)]
     pub image: String,
     /// File or folder of the image; empty: all files.
+    #[spec(visible)]
     pub subpath: String,
     /// Absolute path in the container.
+    #[spec(visible, diff = in_path)]
     pub target: String,
     /// ID of the image. The daemon sets it when it creates the container.
+    #[spec(visible)]
     pub image_id: String,
 }
 

@@ -3,24 +3,31 @@
 use crate::InvalidValue;
 
 /// The placement rules of a service.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, model_derive::Spec)]
 pub struct Placement {
     /// Constraints on nodes, such as `key==value` or `key!=value`. A node must satisfy all of them. They are stored as
     /// written, and the manager parses them.
+    #[spec(visible, merge = words)]
     pub constraints: Vec<String>,
     /// Properties of nodes over whose values tasks are spread, the outermost first, such as `node.labels.zone`. Groups
     /// of nodes with different values get equal numbers of tasks.
+    #[spec(visible)]
     pub spread: Vec<String>,
     /// Maximum number of tasks of the service on one node; 0: no limit.
+    #[spec(visible)]
     pub max_replicas_per_node: u32,
     /// Platforms on which the image can run; empty: any.
+    #[spec(visible)]
     pub platforms: Vec<Platform>,
     /// How the scheduler chooses among suitable nodes.
+    #[spec(visible)]
     pub strategy: PlacementStrategy,
     /// Affinities `service==NAME` or `service!=NAME`: the node must have a task of that service, or must not have one.
     /// All affinities must hold when a task is placed. They are stored as written, and the manager parses them.
+    #[spec(visible, merge = words)]
     pub affinity: Vec<String>,
     /// The architecture of the nodes that can run the image; empty: any, or unknown. The manager sets it.
+    #[spec(visible, diff = derived)]
     pub image_architecture: String,
 }
 
@@ -34,7 +41,7 @@ impl Placement {
 }
 
 /// How the scheduler chooses among suitable nodes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, model_derive::Spec)]
 pub enum PlacementStrategy {
     /// Choose the node with the fewest tasks of the service; among equal nodes, the emptiest one.
     #[default]
@@ -67,7 +74,7 @@ impl std::str::FromStr for PlacementStrategy {
 }
 
 /// Events after which the cluster spreads the tasks of a service again.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, model_derive::Spec)]
 pub enum Rebalance {
     /// No event: the tasks stay on their nodes.
     #[default]
@@ -104,10 +111,12 @@ pub const PRIORITY_MAX: u32 = 100;
 
 /// An operating system and a processor architecture, with the names that Go uses (`linux`, `amd64`). An empty name
 /// matches any.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Default, model_derive::Spec)]
 pub struct Platform {
     /// Operating system.
+    #[spec(visible)]
     pub os: String,
     /// Processor architecture.
+    #[spec(visible)]
     pub arch: String,
 }

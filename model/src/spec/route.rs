@@ -17,36 +17,50 @@ pub const ROUTE_PORT_LABEL: &str = "rswarm.http.port";
 pub const ROUTE_PORTS: [u16; 2] = [80, 443];
 
 /// Leads the HTTP requests for a host name and a path to a service.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, model_derive::Spec)]
 pub struct Route {
     /// Host name in lower case, without scheme and port. `*.example.com` stands for exactly one more label, and `*` for
     /// every host without a route of its own.
+    #[spec(visible, diff = in_path)]
     pub host: String,
     /// The first whole segments of the path, such as `/api`; empty: all paths.
+    #[spec(visible, diff = in_path)]
     pub path: String,
     /// Whether the route has only [`Route::path`] itself, and no path below it.
+    #[spec(visible)]
     pub exact: bool,
     /// Port of the tasks; 0: the only TCP port that their image exposes.
+    #[spec(visible)]
     pub port: u16,
     /// The protocol that the tasks speak.
+    #[spec(own_conversion)]
     pub protocol: RouteProtocol,
     /// Whether the tasks get the path without [`Route::path`].
+    #[spec(visible)]
     pub strip_path: bool,
     /// Whether a cookie keeps each client with one task.
+    #[spec(visible)]
     pub sticky: bool,
     /// Host name or URL to which clients are redirected; empty: the tasks answer.
+    #[spec(visible)]
     pub redirect_to: String,
     /// Longest silence of a task during a request; absent: the default of the proxy.
+    #[spec(visible, wire = timeout_ns)]
     pub timeout: Option<Duration>,
     /// Subnets from which clients may come; empty: all.
+    #[spec(visible)]
     pub allow: Vec<IpNet>,
     /// The login that clients need; absent: none.
+    #[spec(own_conversion)]
     pub auth: Option<RouteAuth>,
     /// The source of the certificate.
+    #[spec(own_conversion)]
     pub tls: RouteTls,
     /// If present, the proxy speaks TLS with the tasks.
+    #[spec(visible)]
     pub task_tls: Option<TaskTls>,
     /// What the route does to requests and answers.
+    #[spec(own_conversion, name = "")]
     pub rules: RouteRules,
 }
 
@@ -204,7 +218,7 @@ impl<'a> LoginAddress<'a> {
 }
 
 /// The protocol between the proxy and a task.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, model_derive::Spec)]
 pub enum RouteProtocol {
     /// HTTP/1.1, with WebSocket.
     #[default]
@@ -216,7 +230,7 @@ pub enum RouteProtocol {
 }
 
 /// The login of a route.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, model_derive::Spec)]
 pub enum RouteAuth {
     /// Clients send a name and a password.
     Basic {
@@ -231,6 +245,7 @@ pub enum RouteAuth {
         headers: Vec<String>,
     },
     /// One of the [`ServiceSpec::logins`] of any service. Nodes get the definition in its place. Without one, it admits nobody.
+    #[spec(name = "use")]
     Named {
         /// Name of the login.
         name: String,
@@ -238,7 +253,7 @@ pub enum RouteAuth {
 }
 
 /// The source of the certificate of a route.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, model_derive::Spec)]
 pub enum RouteTls {
     /// The cluster gets and renews the certificate: by ACME if it has a directory, otherwise from its own authority.
     #[default]
@@ -246,7 +261,7 @@ pub enum RouteTls {
     /// The route is served without TLS.
     Off,
     /// The secret with this name has the chain and the key, as PEM.
-    Secret(String),
+    Secret(#[spec(name = "name")] String),
     /// The tasks end TLS themselves. Only for [`RouteProtocol::Tcp`].
     Passthrough,
 }

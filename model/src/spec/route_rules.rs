@@ -15,29 +15,40 @@ pub const ROUTE_RULES_MAX: usize = 1 << 20;
 pub type HeaderRules = BTreeMap<String, String>;
 
 /// What a route does to requests and answers. The default does nothing.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, model_derive::Spec)]
 pub struct RouteRules {
     /// Changes of the requests that tasks get, after the login.
+    #[spec(hide = header_values, name = "headers.request")]
     pub request_headers: HeaderRules,
     /// Changes of the answers that clients get.
+    #[spec(visible, name = "headers.response")]
     pub response_headers: HeaderRules,
     /// Tells browsers to use only HTTPS.
+    #[spec(visible)]
     pub hsts: Option<Hsts>,
     /// Lets the pages of other sites call the route.
+    #[spec(visible)]
     pub cors: Option<Cors>,
     /// Whether answers with text are compressed for clients that accept it.
+    #[spec(visible)]
     pub compress: bool,
     /// Pages that replace the bodies of errors. The first one with the status counts.
+    #[spec(visible)]
     pub error_pages: Vec<ErrorPage>,
     /// If present, clients get 503 and the tasks get no requests.
+    #[spec(visible)]
     pub maintenance: Option<Maintenance>,
     /// The limit of requests for each client, on each node.
+    #[spec(visible)]
     pub rate_limit: Option<RateLimit>,
     /// The largest body of a request, in bytes; absent: no limit.
+    #[spec(visible, wire = max_body_bytes)]
     pub max_body: Option<u64>,
     /// Whether the tasks get the path as the client sent it.
+    #[spec(visible)]
     pub raw_path: bool,
     /// Segments that the tasks get before the path, such as `/admin`; empty: none.
+    #[spec(visible)]
     pub add_prefix: String,
 }
 
@@ -69,13 +80,16 @@ impl RouteRules {
 }
 
 /// The parts of the header `Strict-Transport-Security`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, model_derive::Spec)]
 pub struct Hsts {
     /// How long browsers remember it, in whole seconds.
+    #[spec(visible, wire = max_age_ns)]
     pub max_age: Duration,
     /// Whether it also holds for the names below the host.
+    #[spec(visible)]
     pub include_subdomains: bool,
     /// Whether browsers may ship the host in their lists.
+    #[spec(visible)]
     pub preload: bool,
 }
 
@@ -106,28 +120,36 @@ impl Default for Hsts {
 }
 
 /// The calls that pages of other sites may make.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, model_derive::Spec)]
 pub struct Cors {
     /// Origins such as `https://app.example.com`, or `*` for all.
+    #[spec(visible)]
     pub origins: Vec<String>,
     /// Allowed methods; empty: the one that a browser asks for.
+    #[spec(visible)]
     pub methods: Vec<String>,
     /// Allowed headers of requests; empty: those that a browser asks for.
+    #[spec(visible)]
     pub headers: Vec<String>,
     /// Headers of answers that pages may read.
+    #[spec(visible)]
     pub expose: Vec<String>,
     /// Whether calls may carry cookies and logins.
+    #[spec(visible)]
     pub credentials: bool,
     /// How long browsers remember the permission; absent: their default.
+    #[spec(visible, wire = max_age_ns)]
     pub max_age: Option<Duration>,
 }
 
 /// A page for some errors, both of the tasks and of the proxy.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, model_derive::Spec)]
 pub struct ErrorPage {
     /// The statuses, within 400 to 599.
+    #[spec(visible, name = "status", diff = status_list)]
     pub statuses: Vec<RangeInclusive<u16>>,
     /// Where the page comes from.
+    #[spec(own_conversion, name = "")]
     pub source: PageSource,
 }
 
@@ -150,35 +172,44 @@ pub enum PageSource {
 }
 
 /// A route that is closed for a while.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, model_derive::Spec)]
 pub struct Maintenance {
     /// HTML that clients get unchanged; empty: the route's page for 503, or the proxy's.
+    #[spec(visible, name = "", diff = page_summary)]
     pub page: String,
     /// Subnets whose clients still reach the tasks.
+    #[spec(visible)]
     pub except: Vec<IpNet>,
 }
 
 /// A limit of requests.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, model_derive::Spec)]
 pub struct RateLimit {
     /// Requests in each period; at least 1.
+    #[spec(visible)]
     pub average: u32,
     /// The period; more than zero.
+    #[spec(visible, wire = period_ns)]
     pub period: Duration,
     /// Requests that may come at once; at least 1.
+    #[spec(visible)]
     pub burst: u32,
 }
 
 /// How the proxy checks the certificate of a task.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Default, model_derive::Spec)]
 pub struct TaskTls {
     /// The name that the certificate must have; empty: the host of the route.
+    #[spec(visible)]
     pub server_name: String,
     /// Name of the secret with the trusted authorities, as PEM; empty: the public authorities.
+    #[spec(visible, name = "ca")]
     pub ca_secret: String,
     /// The version of that secret, which the managers record from [`crate::Level::AUTHORITY_VERSIONS`] on; absent: the present one.
+    #[spec(own_conversion)]
     pub ca_version: Option<crate::SecretId>,
     /// Whether any certificate is accepted.
+    #[spec(visible)]
     pub insecure_skip_verify: bool,
 }
 

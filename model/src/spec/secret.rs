@@ -41,11 +41,13 @@ impl<const IS_SECRET: bool> FileSpec<IS_SECRET> {
 }
 
 /// A program on the nodes that gives each task the value of a secret.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, model_derive::Spec)]
 pub struct SecretDriver {
     /// Name of the program in the daemon's folder of drivers.
+    #[spec(visible, name = "")]
     pub name: String,
     /// Options for the program and for the agent.
+    #[spec(hide = options)]
     pub options: Labels,
 }
 

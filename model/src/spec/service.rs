@@ -14,49 +14,68 @@ pub const ONE_OFF_LABEL: &str = "rswarm.one-off";
 pub const ONE_OFF_REMOVE_LABEL: &str = "rswarm.one-off.remove";
 
 /// A service as the user wants it.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, model_derive::Spec)]
 pub struct ServiceSpec {
     /// Name of the service, which is unique in the cluster; see [`super::check_name`].
+    #[spec(visible)]
     pub name: String,
     /// Labels of the service. Its containers have labels of their own.
+    #[spec(visible, name = "deploy.labels", merge = map)]
     pub labels: Labels,
     /// The spec of each task of the service.
+    #[spec(visible, name = "", merge = by_field)]
     pub task: TaskSpec,
     /// Number of tasks, and whether the service is a job.
+    #[spec(visible, diff = replicas)]
     pub mode: ServiceMode,
     /// How an update replaces the tasks of the service.
+    #[spec(visible, name = "update_config", merge = by_field)]
     pub update: UpdateConfig,
     /// How a rollback replaces the tasks of the service.
+    #[spec(visible, name = "rollback_config", merge = by_field)]
     pub rollback: UpdateConfig,
     /// How clients reach the service: by its name and its published ports.
+    #[spec(visible, name = "", merge = by_field)]
     pub endpoint: EndpointSpec,
     /// The TCP ports of the key `expose`, for which updates without a health check wait. Empty below
     /// [`crate::Level::LISTENING`]. A change restarts no task.
+    #[spec(visible, name = "expose")]
     pub exposed_ports: Vec<u16>,
     /// The schedule of a job; absent: the job runs once when it is created, and again when its task spec changes.
+    #[spec(visible)]
     pub schedule: Option<Schedule>,
     /// The autoscale rule of the service; absent: the number of replicas is fixed.
+    #[spec(visible)]
     pub autoscale: Option<Autoscale>,
     /// Events after which the cluster spreads the tasks of the service again. This setting is not part of the task
     /// spec, so a change restarts no task.
+    #[spec(visible, wire = rebalance_on_join)]
     pub rebalance: Rebalance,
     /// The host names and paths under which every node serves the service. A change restarts no task.
+    #[spec(visible, merge = routes)]
     pub routes: Vec<super::Route>,
     /// Logins that the routes of all services can use, by names that are unique in the cluster. A change restarts no task.
+    #[spec(visible)]
     pub logins: BTreeMap<String, super::RouteAuth>,
     /// Names of the services whose tasks may connect to this one; absent: all members of its networks. Routes and
     /// published ports stay open. A change restarts no task.
+    #[spec(visible, diff = allowed)]
     pub allow_from: Option<Vec<String>>,
     /// Further names of the service inside its stack, and the ports of its virtual address. A change restarts no task.
+    #[spec(own_conversion, name = "")]
     pub discovery: super::Discovery,
     /// In which order and in what numbers the slots start and change. A change restarts no task.
+    #[spec(own_conversion, name = "")]
     pub slots: super::SlotRules,
     /// Whether a user under the policy of the stack has written the spec. Only the leader sets this. A change restarts no task.
+    #[spec(visible, name = "under_policy")]
     pub is_confined: bool,
     /// Whether a forced update resolves the name of the image again: a client of Docker has sent the name without a digest, or the
     /// file has the pull policy `always`.
+    #[spec(visible)]
     pub renews_image: bool,
     /// What a client of Docker has left out of its request. Empty below [`crate::Level::DOCKER_MODEL`].
+    #[spec(own_conversion)]
     pub unsent: UnsentParts,
 }
 
@@ -250,45 +269,62 @@ pub const HOST_NETWORK: &str = "host";
 pub const NO_NETWORK: &str = "none";
 
 /// The spec of each task of a service: its containers, its placement, and what happens after it ends.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, model_derive::Spec)]
 pub struct TaskSpec {
     /// The first container of the task. Rules read [`TaskSpec::containers`].
+    #[spec(visible, name = "", merge = by_field)]
     pub container: ContainerSpec,
     /// Limits and reservations of the first container. Only this container can reserve generic resources.
+    #[spec(visible, merge = by_field)]
     pub resources: Resources,
     /// Name of the first container; empty: [`MAIN_CONTAINER`](super::MAIN_CONTAINER).
+    #[spec(visible, name = "main_container")]
     pub container_name: String,
     /// Further containers, at most [`COMPANIONS_MAX`](super::COMPANIONS_MAX).
+    #[spec(visible, merge = companions)]
     pub companions: Vec<Companion>,
     /// Whether the containers of the task see each other's processes.
+    #[spec(visible)]
     pub share_processes: bool,
     /// Whether the containers of the task share a user namespace, whose root is no root of the node: `userns_mode: auto`.
+    #[spec(visible, name = "user_namespace")]
     pub own_users: bool,
     /// Whether and when a new task replaces an ended one.
+    #[spec(visible, name = "restart_policy", merge = by_field)]
     pub restart: RestartPolicy,
     /// The rules by which the scheduler chooses the node of the task.
+    #[spec(visible, merge = by_field)]
     pub placement: Placement,
     /// Networks of the task. Its default route leads through the first one.
+    #[spec(visible, merge = attachments)]
     pub networks: Vec<NetworkAttachment>,
     /// Whether the task uses the network of its node. Such a task is in no other network.
+    #[spec(visible)]
     pub host_network: bool,
     /// Whether the task has only the loopback interface.
+    #[spec(visible)]
     pub no_network: bool,
     /// The stored form of [`TaskSpec::life`]: whether it is that of Compose. Then `service_started` holds once the process runs, and
     /// clients reach the task while no task of the service is healthy.
+    #[spec(visible)]
     pub available_at_start: bool,
     /// The log driver of the container.
+    #[spec(visible, name = "logging")]
     pub log: LogDriver,
     /// This number grows with each `rswarm service update --force`. The change of the spec replaces every task.
     /// The managers also raise it when a route reaches the tasks in another way.
+    #[spec(visible, name = "forced_rollouts")]
     pub force_update: u64,
     /// What happens to the task when its node loses its connection to the managers.
+    #[spec(visible, wire = stop_after_ns)]
     pub on_disconnect: OnDisconnect,
     /// Services on which the task depends, at most [`DEPENDENCIES_MAX`](super::DEPENDENCIES_MAX). They are part of the
     /// task spec, so that the tasks of a removed service still contain them.
+    #[spec(visible, merge = dependencies)]
     pub depends_on: Vec<Dependency>,
     /// Priority of the task, 0 to [`PRIORITY_MAX`](super::PRIORITY_MAX). If no node has room for the task, tasks of
     /// lower priority are stopped.
+    #[spec(visible)]
     pub priority: u32,
 }
 

@@ -3,22 +3,27 @@
 use super::{UpdateConfig, UpdateOrder};
 
 /// The rules for the slots of a service. They hold for updates and for rollbacks.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, model_derive::Spec)]
 pub struct SlotRules {
     /// The changes that follow the numbers of the slots.
+    #[spec(visible)]
     pub ordered: SlotOrder,
     /// Whether new tasks may crash until the progress deadline, for example because their database starts later.
+    #[spec(visible)]
     pub patient: bool,
     /// Additional tasks during a rollout, such as `2` or `25%`; empty: 0.
+    #[spec(visible)]
     pub max_surge: String,
     /// Slots without a ready task during a rollout or a move, such as `2` or `25%`; empty: 0.
+    #[spec(visible)]
     pub max_unavailable: String,
     /// Time in which all slots of a run of a job must complete; zero: no limit.
+    #[spec(visible, wire = run_timeout_ns)]
     pub run_timeout: std::time::Duration,
 }
 
 /// The changes that follow the numbers of the slots.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, model_derive::Spec)]
 pub enum SlotOrder {
     /// No change does.
     #[default]

@@ -3,17 +3,22 @@
 use crate::{Bytes, InvalidValue};
 
 /// A file system in memory.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, model_derive::Spec)]
 pub struct TmpfsMount {
     /// Maximum size of the file system; absent: only the memory limit of the container applies.
+    #[spec(visible, wire = size_bytes)]
     pub size: Option<Bytes>,
     /// Permission bits of the root folder of the file system; absent: 1777 (octal).
+    #[spec(visible, diff = optional_octal)]
     pub mode: Option<u32>,
     /// User id of the root folder's owner.
+    #[spec(visible)]
     pub uid: u32,
     /// Group id of the root folder.
+    #[spec(visible)]
     pub gid: u32,
     /// Whether programs in the file system can be executed.
+    #[spec(visible)]
     pub exec: bool,
 }
 

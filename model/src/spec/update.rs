@@ -3,33 +3,44 @@
 use std::time::Duration;
 
 /// How a rollout replaces the tasks of a service. The first six settings are those of Docker, with Docker's defaults.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, PartialEq, model_derive::Spec)]
 pub struct UpdateConfig {
     /// Number of slots whose tasks are replaced at the same time; 0: all.
+    #[spec(visible)]
     pub parallelism: u32,
     /// Time between the end of one group of slots and the start of the next.
+    #[spec(visible, wire = delay_ns)]
     pub delay: Duration,
     /// Time for which the rollout watches a new task. A task that ends in this time counts as failed. Each group of
     /// slots waits until the group before it was watched. `None`: the time is [`MONITOR`], and only the first group
     /// makes the others wait.
+    #[spec(own_conversion)]
     pub monitor: Option<Duration>,
     /// What happens after too many slots failed.
+    #[spec(visible)]
     pub failure_action: FailureAction,
     /// Share of the slots that may fail, from 0 to 1.
+    #[spec(visible)]
     pub max_failure_ratio: f64,
     /// Whether the old task of a slot stops before the new one starts.
+    #[spec(visible)]
     pub order: UpdateOrder,
     /// Whether the user wrote the order stop-first, instead of leaving it to the default. A task then also stops first
     /// when it leaves its node.
+    #[spec(visible)]
     pub is_stop_first_explicit: bool,
     /// Number of slots that get the new spec first, as canaries. The other slots wait until an operator promotes the
     /// rollout; 0: no canaries.
+    #[spec(visible)]
     pub canary: u32,
     /// Share of the requests and connections that the canaries get together, in per cent; absent: each task gets the same.
+    #[spec(visible)]
     pub canary_weight: Option<u32>,
     /// Whether the cluster promotes or aborts the canaries by their errors and their latency.
+    #[spec(visible)]
     pub judges_canaries: bool,
     /// Time in which the new task of a slot must start to run; otherwise the slot counts as failed. Zero: no limit.
+    #[spec(own_conversion)]
     pub progress_deadline: Duration,
 }
 
@@ -78,7 +89,7 @@ impl Default for UpdateConfig {
 }
 
 /// What a rollout does after more slots failed than allowed.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, model_derive::Spec)]
 pub enum FailureAction {
     /// Pause the rollout until an operator decides.
     #[default]
@@ -90,7 +101,7 @@ pub enum FailureAction {
 }
 
 /// Whether the old or the new task of a slot changes first when a task is replaced.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, model_derive::Spec)]
 pub enum UpdateOrder {
     /// The old task stops before the new one starts. The new task is already prepared then.
     #[default]
@@ -100,21 +111,27 @@ pub enum UpdateOrder {
 }
 
 /// The restart policy: whether and when a new task replaces an ended one.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, model_derive::Spec)]
 pub struct RestartPolicy {
     /// The ended tasks that are replaced.
+    #[spec(visible)]
     pub condition: RestartCondition,
     /// Time between the end of a task and the start of the next one. With `max_delay`, this is the delay after the
     /// first failure.
+    #[spec(visible, wire = delay_ns)]
     pub delay: Duration,
     /// Maximum number of restarts of a slot with the same spec, within `window`; 0: no limit.
+    #[spec(visible)]
     pub max_attempts: u64,
     /// Time in which restarts count for `max_attempts`; zero: all restarts count.
+    #[spec(visible, wire = window_ns)]
     pub window: Duration,
     /// Longest delay before a restart. Each restart in a row waits twice as long as the one before. If `max_delay` is
     /// not more than `delay` (the default), every restart waits for `delay`, as in Docker.
+    #[spec(visible, wire = max_delay_ns)]
     pub max_delay: Duration,
     /// A task that ran for this time counts as good, so that the next restart waits only for `delay` again.
+    #[spec(own_conversion)]
     pub reset_after: Duration,
 }
 
@@ -167,7 +184,7 @@ impl Default for RestartPolicy {
 }
 
 /// The ended tasks that are replaced by a new task.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, model_derive::Spec)]
 pub enum RestartCondition {
     /// No ended task.
     None,

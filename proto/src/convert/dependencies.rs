@@ -4,8 +4,8 @@ use model::spec as m;
 
 use crate::types as w;
 
-messages! {
-    d: m::Dependency, w::Dependency { service, condition, optional, restart };
+specs! {
+    d: m::Dependency, w::Dependency;
 }
 
 enums! {

@@ -7,15 +7,12 @@ use super::{WireError, small};
 use crate::types as w;
 use crate::types::healthcheck::Net;
 
-checked_messages! {
-    h: m::Healthcheck, w::Healthcheck {
-        test, net, retries, assume_healthy, successes;
-        interval: interval_ns, timeout: timeout_ns, start_period: start_period_ns, start_interval: start_interval_ns, delay: delay_ns
-    };
+checked_specs! {
+    h: m::Healthcheck, w::Healthcheck;
 }
 
-messages! {
-    h: m::Hook, w::Hook { command, user, dir, env };
+specs! {
+    h: m::Hook, w::Hook;
 }
 
 impl Field<Net> for m::NetProbe {

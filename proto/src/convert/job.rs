@@ -5,8 +5,11 @@ use model::spec as m;
 
 use crate::types as w;
 
+specs! {
+    s: m::Schedule, w::Schedule;
+}
+
 messages! {
-    s: m::Schedule, w::Schedule { cron, timezone, concurrency, history; starting_deadline: starting_deadline_ns };
     s: j::JobStatus, w::JobStatus { iteration, runs, missed, fired; next_at: next_at_ms };
     s: j::FiredSpan, w::FiredSpan { ; first: first_ms, last: last_ms };
     r: j::JobRun, w::JobRun {

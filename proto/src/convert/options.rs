@@ -4,37 +4,19 @@ use model::spec as m;
 
 use super::WireError;
 use crate::host::ContainerConfig;
-use crate::secrets::{Classified, classify, field};
 use crate::types as w;
 
-// A viewer sees all of these.
-classify! {
-    w::HostOptions {
-        privileged, devices, device_rules, pid, ipc, uts, shm_bytes, cpu_shares, cpuset_cpus, cpuset_mems,
-        memory_reservation_bytes, oom_kill_disable, volumes_from, links, domainname, seccomp, unmasked, cgroup_parent,
-        mac_address, disk_weight, disks, memory_swappiness, cgroupns, apparmor, image_mounts, expand_variables, fs_group,
-        non_root, create_subpaths, open_new_volumes, primary_group
-    }
-    w::ImageMount { image, subpath, target, image_id }
-    w::DiskLimits { path, weight, read_bytes, write_bytes, read_operations, write_operations }
-    w::Device { host, container, access }
-}
-
-checked_messages! {
-    o: m::ContainerOptions, w::HostOptions, in "options" {
-        privileged, devices, device_rules, pid, ipc, cgroup_parent, seccomp, apparmor, unmasked, domainname, cpu_shares,
-        cpuset_cpus, cpuset_mems, memory_swappiness, oom_kill_disable, disk_weight, disks, mac_address, volumes_from,
-        links, image_mounts, expand_variables, fs_group, non_root, create_subpaths, open_new_volumes, primary_group;
-        shm_size: shm_bytes, memory_reservation: memory_reservation_bytes
-    }
+checked_specs! {
+    o: m::ContainerOptions, w::HostOptions, in "options"
     write { uts: namespace(o.uts_of_host), cgroupns: namespace(o.cgroups_of_host) }
-    read { uts_of_host: o.uts == "host", cgroups_of_host: o.cgroupns == "host" };
+    read { uts_of_host: o.uts == "host", cgroups_of_host: o.cgroupns == "host" }
+    classify { uts, cgroupns };
 }
 
-messages! {
-    i: m::ImageMount, w::ImageMount { image, subpath, target, image_id };
-    d: m::DiskLimits, w::DiskLimits { path, weight, read_bytes, write_bytes, read_operations, write_operations };
-    d: m::Device, w::Device { host, container, access };
+specs! {
+    i: m::ImageMount, w::ImageMount;
+    d: m::DiskLimits, w::DiskLimits;
+    d: m::Device, w::Device;
 }
 
 values! {

@@ -4,14 +4,10 @@ use std::collections::BTreeMap;
 
 use model::spec as m;
 
-use crate::secrets::{Classified, classify, field};
+use crate::secrets::classify;
 use crate::types as w;
 
 classify! {
-    w::Route {
-        host, path, port, http2, strip_path, sticky, redirect_to, timeout_ns, allow, basic_auth_secret, forward_auth_url,
-        forward_auth_headers, login, tls_off, tls_secret, exact, tcp, tls_passthrough, task_tls, rules
-    }
     w::RouteLogin { basic_secret, forward_url, forward_headers }
     w::AllowFrom { services }
     w::IngressSettings { trusted_proxies, constraints, floating_address, floating_driver, floating_trial, balancer }
@@ -19,11 +15,8 @@ classify! {
     w::BalancerSettings { proxy_protocol, default_certificate, health_path }
 }
 
-checked_messages! {
-    r: m::Route, w::Route, in "routes" {
-        host, path, port, strip_path, sticky, redirect_to, allow, exact, task_tls;
-        timeout: timeout_ns
-    }
+checked_specs! {
+    r: m::Route, w::Route, in "routes"
     write {
         basic_auth_secret: if let Some(m::RouteAuth::Basic { secret }) = &r.auth { secret.clone() } else { String::new() },
         forward_auth_url: if let Some(m::RouteAuth::Forward { url, .. }) = &r.auth { url.clone() } else { String::new() },
@@ -36,8 +29,11 @@ checked_messages! {
         rules: (!r.rules.is_empty()).then(|| w::RouteRules::from(&r.rules)),
         tls_secret: if let m::RouteTls::Secret(name) = &r.tls { name.clone() } else { String::new() }
     }
-    read { auth: auth(&r), tls: tls(&r), protocol: protocol(r.tcp, r.http2), rules: r.rules.unwrap_or_default().try_into()? };
+    read { auth: auth(&r), tls: tls(&r), protocol: protocol(r.tcp, r.http2), rules: r.rules.unwrap_or_default().try_into()? }
+    classify { http2, basic_auth_secret, forward_auth_url, forward_auth_headers, login, tls_off, tls_secret, tcp, tls_passthrough, rules };
+}
 
+checked_messages! {
     p: m::TaskPort, w::TaskPort, in "route_ports" { number, tls }
     write { http2: p.protocol == m::RouteProtocol::Http2, tcp: p.protocol == m::RouteProtocol::Tcp }
     read { protocol: protocol(p.tcp, p.http2) };

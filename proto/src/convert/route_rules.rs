@@ -5,47 +5,36 @@ use std::ops::RangeInclusive;
 use model::spec as m;
 
 use super::small;
-use crate::secrets::{Classified, classify, field, header_values};
+use crate::secrets::classify;
 use crate::types as w;
 
-// Headers of requests often carry a token for the tasks.
 classify! {
-    w::RouteRules {
-        request_headers: header_values, response_headers, hsts, cors, compress, error_pages, maintenance, rate_limit, max_body_bytes,
-        raw_path, add_prefix
-    }
-    w::RouteTaskTls { server_name, ca_secret, ca_version, insecure_skip_verify }
-    w::RouteHsts { max_age_ns, include_subdomains, preload }
-    w::RouteCors { origins, methods, headers, expose, credentials, max_age_ns }
-    w::RouteErrorPage { statuses, html, url }
     w::StatusRange { first, last }
-    w::RouteMaintenance { page, except }
-    w::RouteRateLimit { average, period_ns, burst }
 }
 
-messages! {
-    t: m::TaskTls, w::RouteTaskTls { server_name, ca_secret, insecure_skip_verify }
-        write { ca_version: t.ca_version.map(|id| id.to_string()).unwrap_or_default() }
-        read { ca_version: t.ca_version.parse().ok() };
-    h: m::Hsts, w::RouteHsts { include_subdomains, preload; max_age: max_age_ns };
-    c: m::Cors, w::RouteCors { origins, methods, headers, expose, credentials; max_age: max_age_ns };
-    l: m::RateLimit, w::RouteRateLimit { average, burst; period: period_ns };
+specs! {
+    t: m::TaskTls, w::RouteTaskTls
+    write { ca_version: t.ca_version.map(|id| id.to_string()).unwrap_or_default() }
+    read { ca_version: t.ca_version.parse().ok() }
+    classify { ca_version };
+
+    h: m::Hsts, w::RouteHsts;
+    c: m::Cors, w::RouteCors;
+    l: m::RateLimit, w::RouteRateLimit;
 }
 
-checked_messages! {
-    r: m::RouteRules, w::RouteRules, in "routes.rules" {
-        request_headers, response_headers, hsts, cors, compress, error_pages, maintenance, rate_limit, raw_path, add_prefix;
-        max_body: max_body_bytes
-    };
+checked_specs! {
+    r: m::RouteRules, w::RouteRules, in "routes.rules";
 
-    p: m::ErrorPage, w::RouteErrorPage, in "routes.rules.error_pages" { statuses }
+    p: m::ErrorPage, w::RouteErrorPage, in "routes.rules.error_pages"
     write {
         html: if let m::PageSource::Html(html) = &p.source { html.clone() } else { String::new() },
         url: if let m::PageSource::Url(url) = &p.source { url.clone() } else { String::new() }
     }
-    read { source: if p.url.is_empty() { m::PageSource::Html(p.html) } else { m::PageSource::Url(p.url) } };
+    read { source: if p.url.is_empty() { m::PageSource::Html(p.html) } else { m::PageSource::Url(p.url) } }
+    classify { html, url };
 
-    c: m::Maintenance, w::RouteMaintenance, in "routes.rules.maintenance" { page, except };
+    c: m::Maintenance, w::RouteMaintenance, in "routes.rules.maintenance";
 }
 
 checked_values! {
@@ -57,6 +46,7 @@ checked_values! {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::secrets::Classified;
 
     #[test]
     fn a_route_comes_back_whole_and_a_viewer_sees_no_header_of_requests() {

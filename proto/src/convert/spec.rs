@@ -15,45 +15,26 @@ use crate::types::service_mode::Mode;
 /// drop a separate field. They keep this value, watch tasks for the default time, and replace it if a user sets `5s`.
 const MONITOR_NOT_SET: u64 = 5_000_000_001;
 
-checked_messages! {
-    s: m::ServiceSpec, w::ServiceSpec {
-        name, labels, task, mode, update, rollback, endpoint, autoscale, schedule, routes, logins, allow_from, is_confined,
-        renews_image, exposed_ports;
-        rebalance: rebalance_on_join
-    }
+checked_specs! {
+    s: m::ServiceSpec, w::ServiceSpec
     write {
         unsent: s.unsent.0,
         discovery: (!s.discovery.is_empty()).then(|| (&s.discovery).into()),
         slots: (s.slots != m::SlotRules::default()).then(|| (&s.slots).into())
     }
-    read { unsent: m::UnsentParts(s.unsent), discovery: s.discovery.unwrap_or_default().try_into()?, slots: s.slots.unwrap_or_default().try_into()? };
+    read { unsent: m::UnsentParts(s.unsent), discovery: s.discovery.unwrap_or_default().try_into()?, slots: s.slots.unwrap_or_default().try_into()? }
+    classify { discovery, slots, unsent };
 
-    d: m::Discovery, w::Discovery { namespace, names, reach, allow_stacks };
-    n: m::DiscoveryName, w::DiscoveryName, in "names" { name, mode, task_names, slot, own_address, ports };
-    p: m::DiscoveryPort, w::DiscoveryPort, in "names.ports" { name, protocol, port, target };
-    r: m::SlotRules, w::SlotRules { ordered, patient, max_surge, max_unavailable; run_timeout: run_timeout_ns };
+    d: m::Discovery, w::Discovery;
+    n: m::DiscoveryName, w::DiscoveryName, in "names";
+    p: m::DiscoveryPort, w::DiscoveryPort, in "names.ports";
+    r: m::SlotRules, w::SlotRules;
+    t: m::TaskSpec, w::TaskSpec;
+    c: m::ContainerSpec, w::ContainerSpec;
+    c: m::Companion, w::Companion, in "companions";
+    x: m::Mount, w::Mount, in "mounts";
 
-    t: m::TaskSpec, w::TaskSpec {
-        container, resources, restart, placement, networks, log, force_update, priority, host_network, no_network,
-        available_at_start, depends_on, container_name, companions, share_processes, own_users;
-        on_disconnect: stop_after_ns
-    };
-
-    c: m::ContainerSpec, w::ContainerSpec {
-        image, command, args, env, hostname, dir, user, groups, tty, open_stdin, read_only, init, labels, mounts, secrets,
-        configs, healthcheck, readiness, pre_start, post_start, pre_stop, hosts, dns, stop_signal, cap_add, cap_drop,
-        no_new_privileges, ulimits, sysctls, options, oom_score_adj, no_entrypoint, startup;
-        stop_grace: stop_grace_ns
-    };
-
-    c: m::Companion, w::Companion, in "companions" { name, role, own_restart, container, resources };
-
-    x: m::Mount, w::Mount, in "mounts" { kind, target, read_only };
-
-    u: m::UpdateConfig, w::UpdateConfig {
-        parallelism, failure_action, max_failure_ratio, order, is_stop_first_explicit, canary, canary_weight, judges_canaries;
-        delay: delay_ns
-    }
+    u: m::UpdateConfig, w::UpdateConfig
     write {
         monitor_ns: u.monitor.map_or(MONITOR_NOT_SET, nanos),
         progress_deadline_ns: Some(nanos(u.progress_deadline))
@@ -61,28 +42,29 @@ checked_messages! {
     read {
         monitor: (u.monitor_ns != MONITOR_NOT_SET).then(|| Duration::from_nanos(u.monitor_ns)),
         progress_deadline: u.progress_deadline_ns.map_or(m::PROGRESS_DEADLINE, Duration::from_nanos)
-    };
-
-    r: m::RestartPolicy, w::RestartPolicy {
-        condition, max_attempts;
-        delay: delay_ns, window: window_ns, max_delay: max_delay_ns
     }
+    classify { monitor_ns, progress_deadline_ns };
+
+    r: m::RestartPolicy, w::RestartPolicy
     write { reset_after_ns: if r.reset_after == m::RestartPolicy::RESET_AFTER { 0 } else { nanos(r.reset_after) } }
-    read { reset_after: if r.reset_after_ns == 0 { Self::RESET_AFTER } else { Duration::from_nanos(r.reset_after_ns) } };
+    read { reset_after: if r.reset_after_ns == 0 { Self::RESET_AFTER } else { Duration::from_nanos(r.reset_after_ns) } }
+    classify { reset_after_ns };
 
-    n: m::NetworkAttachment, w::NetworkAttachment, in "networks" { name, aliases, encrypted, address, address6 }
+    n: m::NetworkAttachment, w::NetworkAttachment, in "networks"
     write { network: id_or_empty(n.network, NetworkId::NIL), gw_priority: 0, driver_options: m::Labels::new() }
-    read { network: parse_or_nil(&n.network, NetworkId::NIL, "networks.network")? };
+    read { network: parse_or_nil(&n.network, NetworkId::NIL, "networks.network")? }
+    classify { network, gw_priority, driver_options };
 
-    e: m::EndpointSpec, w::EndpointSpec { ports; mode: dnsrr };
+    e: m::EndpointSpec, w::EndpointSpec;
 
-    p: m::PortSpec, w::PortSpec, in "ports" { name, protocol, target, published, host_ip, proxy; mode: host_mode }
-    write { published_end: 0 };
+    p: m::PortSpec, w::PortSpec, in "ports"
+    write { published_end: 0 }
+    classify { published_end };
 
-    n: m::NetworkSpec, w::NetworkSpec {
-        name, labels, driver, options, internal, attachable, ingress, ipv6, subnets, gateways, ranges, reserved
-    };
+    n: m::NetworkSpec, w::NetworkSpec;
+}
 
+checked_messages! {
     s: m::StackSpec, w::StackSpec {
         namespace, reading, starts, services, networks, secrets, configs, external_networks, claim_sizes, external_secrets, external_configs, takes_routes,
         source, release, phase, changes_origin, starts_empty, opens_routes, real_paths, renews_volumes, facts;
@@ -91,24 +73,30 @@ checked_messages! {
     read { has_default_restarts: false };
 }
 
+specs! {
+    a: m::Autoscale, w::Autoscale;
+
+    l: m::Limits, w::Limits
+    write { generic: Vec::new() }
+    classify { generic };
+
+    r: m::Resources, w::Resources;
+    l: m::LogDriver, w::LogDriver;
+    d: m::DnsConfig, w::DnsConfig;
+    u: m::Ulimit, w::Ulimit;
+
+    t: m::TmpfsMount, w::TmpfsMount
+    write { scratch: None }
+    classify { scratch };
+
+    p: m::Placement, w::Placement;
+    p: m::Platform, w::Platform;
+    d: m::SecretDriver, w::SecretDriver;
+}
+
 messages! {
     s: m::Starts, w::Starts { started, kept, stops_changed, skips_dependencies };
 
-    a: m::Autoscale, w::Autoscale {
-        min, max, requests;
-        idle_after: idle_after_ns, cpu: cpu_percent, memory: memory_percent, scale_down_after: scale_down_after_ns
-    };
-    l: m::Limits, w::Limits { pids; cpu: nano_cpus, memory: memory_bytes, disk: disk_bytes, swap: swap_bytes }
-    write { generic: Vec::new() };
-    r: m::Resources, w::Resources { limits, reservations };
-    l: m::LogDriver, w::LogDriver { name, options };
-    d: m::DnsConfig, w::DnsConfig { servers, search, options };
-    u: m::Ulimit, w::Ulimit { name, soft, hard };
-    t: m::TmpfsMount, w::TmpfsMount { mode, uid, gid, exec; size: size_bytes }
-    write { scratch: None };
-    p: m::Placement, w::Placement { constraints, spread, max_replicas_per_node, platforms, strategy, affinity, image_architecture };
-    p: m::Platform, w::Platform { os, arch };
-    d: m::SecretDriver, w::SecretDriver { name, options };
     c: m::ConfigSpec, w::ConfigSpec { name, labels, data; is_template: template }
     read { driver: None, generated: None };
 

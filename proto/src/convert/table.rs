@@ -11,6 +11,13 @@
 //! The fields before `;` have one name on both sides. The fields after it are `name in the model: name in the message`.
 //! `write` computes the other fields of the message, and `read` those of the model; in both, `s` is the source. A row
 //! becomes two complete struct expressions, so a new field on either side does not compile until the row names it.
+//!
+//! A spec declares its fields in `model` (see `model_derive::Spec`), so its row in `specs!` has no list. `classify` names the
+//! fields of `write` as `classify!` does:
+//!
+//! ~~~text
+//! p: m::PortSpec, w::PortSpec write { published_end: 0 } classify { published_end };
+//! ~~~
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -203,5 +210,41 @@ macro_rules! checked_messages {
             $model, $wire: |value| value.into(), |wire, _| wire.try_into();
             $model, Option<$wire>: |value| Some(value.into()), |wire, name| $crate::convert::need(wire, name)?.try_into();
         }
+    };
+}
+
+/// As `messages`, for structs that derive `Spec`. It also classifies their messages.
+macro_rules! specs {
+    ($($rows:tt)*) => { spec_rows! { messages; $($rows)* } };
+}
+
+/// As `checked_messages`, for structs that derive `Spec`. It also classifies their messages.
+macro_rules! checked_specs {
+    ($($rows:tt)*) => { spec_rows! { checked_messages; $($rows)* } };
+}
+
+/// Calls the macro that has the name of each spec. That macro puts the fields before the row, and calls `spec_row`.
+macro_rules! spec_rows {
+    ($table:ident; $(
+        $source:ident: m::$model:ident, w::$wire:ident $(, in $path:literal)?
+        $(write $write:tt)? $(read $read:tt)? $(classify { $($written:tt)* })?;
+    )*) => {$(
+        model::$model! {
+            spec_row;
+            $table { $source: m::$model, w::$wire $(, in $path)? } { $(write $write)? $(read $read)? }
+            $wire { $(, $($written)*)? }
+        }
+    )*};
+}
+
+/// Writes the complete rows of one spec, for its conversion and for `classify`.
+macro_rules! spec_row {
+    (
+        { $($m:ident: $w:ident $(=> $hide:ident)?),* }
+        $table:ident { $($types:tt)* } { $($computed:tt)* }
+        $wire:ident { $($written:tt)* }
+    ) => {
+        $table! { $($types)* { ; $($m: $w),* } $($computed)*; }
+        $crate::secrets::classify! { w::$wire { $($w $(: $crate::secrets::$hide)?),* $($written)* } }
     };
 }

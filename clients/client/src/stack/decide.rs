@@ -10,7 +10,6 @@ pub(super) mod host_paths;
 pub(super) mod left_out;
 pub(super) mod levels;
 pub(super) mod manifest_gaps;
-pub(super) mod merge;
 mod new_folders;
 pub(super) mod open_ports;
 pub(super) mod options;

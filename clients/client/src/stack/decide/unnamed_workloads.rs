@@ -9,12 +9,12 @@ use std::time::Duration;
 
 use deploy::kubernetes::StoredObject;
 use deploy::{Converted, ProjectNode};
+use model::fields::merge;
 use model::job::RunState;
 use model::object::Service;
 use model::spec::{Mount, MountKind, ServiceMode, ServiceSpec, StackSpec, VOLUME_SIZE_LABEL};
 use model::{ConfigId, SecretId};
 
-use super::merge;
 use crate::stack::frontend::StackError;
 use crate::stack::load::project::LoadedProject;
 use crate::stack::load::selection::keep_services;
@@ -212,7 +212,7 @@ fn fate(bases: &[&ServiceSpec], is: &ServiceSpec, live: &Service, uses_named: bo
         spec: Box::new(
             bases
                 .iter()
-                .fold(spec, |spec, was| merge::service(was, is, &spec)),
+                .fold(spec, |spec, &was| merge::by_field(was, is, &spec)),
         ),
         rests: live.is_stopped,
     }

@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 
 use deploy::{BuildWhen, Converted};
+use model::fields::merge;
 use model::object::Object;
 use model::spec::{FileSpec, NetworkSpec, SOPS_MARK, ServiceSpec, StackSpec};
 use model::{ConfigId, SecretId};
 
 use super::stand_ins::STAND_IN;
-use crate::stack::decide::merge;
 use crate::stack::decide::per_container;
 use crate::stack::frontend::StackError;
 
@@ -75,7 +75,7 @@ fn merged(opened: &ServiceSpec, edited: &ServiceSpec, live: &ServiceSpec) -> Res
             "service {} has {running} in place of {written}, which this edit changes: first write the present value into the text and save it, or deploy with the command line",
             live.name
         ))),
-        None => Ok(merge::service(opened, edited, live)),
+        None => Ok(merge::by_field(opened, edited, live)),
     }
 }
 
@@ -142,7 +142,7 @@ pub(super) fn apply(
             }
             Object::Network(is) => match (network(opened, name), network(edited, name)) {
                 (Some(was), Some(wanted)) if was != wanted => {
-                    stack.networks.push(merge::network(was, wanted, &is.spec))
+                    stack.networks.push(merge::by_field(was, wanted, &is.spec))
                 }
                 (Some(_), None) => {}
                 (None, Some(wanted)) => stack.networks.push(wanted.clone()),
