@@ -9,7 +9,6 @@ pub(super) mod folders;
 pub(super) mod host_paths;
 pub(super) mod left_out;
 pub(super) mod manifest_gaps;
-pub(super) mod merge;
 mod new_folders;
 pub(super) mod open_ports;
 pub(super) mod options;
