@@ -186,6 +186,19 @@ mod tests {
     }
 
     #[test]
+    fn a_new_agent_reports_a_running_task_that_has_no_report() {
+        let mut task = Task::default();
+        task.status.state = TaskState::Running;
+        task.status.container = Some(Default::default());
+        let mut watch = SocketWatch::of(&task);
+        assert_eq!(watch.next_look(Duration::ZERO), Some(Timestamp(0)));
+        watch.add(&BTreeSet::new(), false, false);
+        let mut status = task.status.clone();
+        status.container.get_or_insert_default().listening = watch.found().cloned().map(Box::new);
+        assert!(status.is_news_to(&task.status));
+    }
+
+    #[test]
     fn a_port_stays_in_the_report_of_the_next_agent() {
         let mut task = Task::default();
         task.status.container.get_or_insert_default().listening = Some(Box::new(Listening {

@@ -30,7 +30,6 @@ mod network;
 mod node;
 pub(crate) mod node_effects;
 pub mod older_client;
-mod older_upgrades;
 mod own_users;
 mod owner;
 mod pin;

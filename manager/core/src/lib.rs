@@ -26,6 +26,9 @@ pub mod certificates;
 // A request becomes a transaction, or a refusal.
 pub mod admit;
 
+// The state of an earlier release becomes that of this one.
+mod upgrade;
+
 // The revisions of stacks get their results.
 pub mod deploys;
 

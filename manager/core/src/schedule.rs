@@ -31,9 +31,6 @@ use crate::allocate;
 use crate::state::volumes;
 use crate::state::{Fullness, NodeClass, Scratch, State};
 
-/// The constraint that keeps the tasks of tokens off managers below [`model::Level::CONFINED_SERVICES`].
-pub(crate) const OFF_MANAGERS: &str = "node.role==worker";
-
 /// Number of failures of a service on a node, within [`FAILURE_WINDOW_MS`], after which the node becomes the last
 /// choice.
 const FAILURES_MAX: usize = 5;

@@ -301,17 +301,6 @@ fn an_ordinary_stack_runs_on_workers_and_its_second_deploy_changes_nothing() {
     assert_eq!(sim.deploy_as("deploy:shop", &stack("shop")), "");
     assert_eq!(service_named(&sim.state, "shop_web").unwrap().spec_version, 1);
     assert!(!sim.stored_spec("blog_web").is_confined);
-
-    // An older leader knows only the constraint. Its removal would replace the tasks.
-    let mut old = Sim::new(2);
-    for level in [Level::new(6), Level::OURS] {
-        old.write_at(level);
-        assert_eq!(old.deploy_as("deploy:shop", &stack("shop")), "");
-        assert_eq!(
-            old.stored_spec("shop_web").task.placement.constraints,
-            ["node.role==worker"]
-        );
-    }
 }
 
 #[test]

@@ -18,7 +18,6 @@ use super::verdict::PolicyVerdict;
 use super::violations::{avoids_managers, chooses_managers, of_service};
 use crate::admit::Refusal;
 use crate::network::routes::service_named;
-use crate::schedule::OFF_MANAGERS;
 use crate::state::volumes;
 use crate::state::{Kind, State, stack_of_service};
 
@@ -83,7 +82,7 @@ pub fn confine(
         spec,
     )?;
     name_owners(&around, spec, None);
-    keep_off_managers(&around, spec, None);
+    spec.is_confined = true;
     Ok(warning)
 }
 
@@ -142,9 +141,9 @@ pub fn confine_stack(state: &State, rights: &Rights, stack: &mut StackSpec) -> R
         } else if let Some(stored) = service_named(state, &spec.name) {
             let around = Neighbourhood::new(state, state, name);
             name_owners(&around, spec, Some(&stored.spec));
-            if was_confined {
-                keep_off_managers(&around, spec, Some(&stored.spec));
-            }
+            // Release 0.6 has stored a constraint in place of the mark.
+            spec.is_confined =
+                was_confined && (stored.spec.is_confined || avoids_managers(&stored.spec.task.placement));
         }
     }
     if let Some(source) = stack.source.as_mut().map(Arc::make_mut) {
@@ -178,32 +177,6 @@ fn name_owners(around: &Neighbourhood<'_>, spec: &mut ServiceSpec, only_of: Opti
         {
             labels.insert(VOLUME_OWNER_LABEL.to_owned(), stack.to_owned());
         }
-    }
-}
-
-/// Adds what keeps the tasks off managers. With `only_of`, it does so only if this spec has it.
-fn keep_off_managers(around: &Neighbourhood<'_>, spec: &mut ServiceSpec, only_of: Option<&ServiceSpec>) {
-    let (state, stack) = (around.state, around.stack);
-    // A service keeps the constraint of a lower level, because its removal would replace the tasks.
-    let has_constraint = service_named(state, &spec.name).is_some_and(|old| {
-        !old.spec.is_confined
-            && old
-                .spec
-                .task
-                .placement
-                .constraints
-                .iter()
-                .any(|own| own == OFF_MANAGERS)
-    });
-    if state.level() >= Level::CONFINED_SERVICES && !has_constraint {
-        spec.is_confined = only_of.is_none_or(|old| old.is_confined);
-        return;
-    }
-    let is_free = avoids_managers(&spec.task.placement)
-        || allows(state, stack, PolicySetting::Managers, "")
-        || only_of.is_some_and(|old| !avoids_managers(&old.task.placement));
-    if !is_free && around.has_workers() && !needs_managers(state, spec) {
-        spec.task.placement.constraints.push(OFF_MANAGERS.to_owned());
     }
 }
 

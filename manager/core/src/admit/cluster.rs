@@ -15,8 +15,8 @@ use model::{ClusterId, Level, NetworkId, NodeId, Timestamp};
 
 use super::balancer::{self, BalancerChanges};
 use super::{Admitted, Refusal, RefusalKind, floating, level, route};
-use crate::allocate;
 use crate::state::{Scratch, State};
+use crate::{allocate, upgrade};
 
 /// Address pool for networks without a requested subnet (Docker's default).
 const POOL_DEFAULT: &str = "10.0.0.0/8";
@@ -236,23 +236,13 @@ pub(super) fn edit_cluster(
     let mut cluster = (**known).clone();
     edit(&mut cluster)?;
     let mut scratch = Scratch::new(state);
-    put_cluster(&mut scratch, cluster);
-    Ok(Admitted::new(scratch, vec![Key::Cluster]))
-}
-
-/// Stores the cluster object, and migrates the stored volumes and stacks if its level rises.
-pub(super) fn put_cluster(scratch: &mut Scratch, cluster: Cluster) {
-    let (old, new) = (scratch.level(), cluster.level);
+    // Only the conversion changes the level.
+    let asked = std::mem::replace(&mut cluster.level, known.level);
     scratch.put(Object::Cluster(Arc::new(cluster)));
-    if old < Level::HOMES && new >= Level::HOMES {
-        crate::schedule::survey::record_all(scratch);
+    if asked > known.level {
+        upgrade::convert(&mut scratch);
     }
-    if old < Level::VOLUME_OWNERS && new >= Level::VOLUME_OWNERS {
-        crate::state::volumes::owner::record_all(scratch);
-    }
-    if old < Level::DEPLOY_STEPS && new >= Level::DEPLOY_STEPS {
-        super::older_upgrades::pass_hooks(scratch);
-    }
+    Ok(Admitted::new(scratch, vec![Key::Cluster]))
 }
 
 /// The port that a new cluster stores for its plain networks; `None` for the default one.

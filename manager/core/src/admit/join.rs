@@ -10,10 +10,11 @@ use model::object::{
 use model::spec::Labels;
 use model::{Level, NodeId, Timestamp};
 
-use super::cluster::{edit_cluster, put_cluster};
+use super::cluster::edit_cluster;
 use super::{Admitted, Refusal, RefusalKind, floating, level, validate};
 use crate::nodes::members;
 use crate::state::{Scratch, State};
+use crate::upgrade;
 use crate::volumes::admission::home;
 
 /// Maximum number of nodes in a cluster.
@@ -267,31 +268,26 @@ pub struct Revival {
 }
 
 /// Makes one manager the only manager of the cluster, and increases the cluster's epoch. The cluster then refuses
-/// managers that still have the old epoch. A backup with volumes from below [`Level::HOMES`] gets that level.
+/// managers that still have the old epoch.
 ///
-/// A restore begins a new life, as a drill. A cluster with backups of volumes or an ACME authority gets [`Level::LIVES`] for that.
+/// A restore converts the state of an earlier release, and begins a new life, as a drill.
 ///
 /// # Errors
 /// [`Refusal`] if the state contains no cluster.
 pub fn revive(state: &State, request: &Revival, now: Timestamp) -> Result<Admitted, Refusal> {
-    let Some(cluster) = state.cluster() else {
+    let mut scratch = Scratch::new(state);
+    if !request.keep_nodes {
+        upgrade::convert_backup(&mut scratch);
+    }
+    let Some(cluster) = scratch.cluster() else {
         return Err(Refusal::new(RefusalKind::NotFound, "there is no cluster"));
     };
-    let mut scratch = Scratch::new(state);
     let mut cluster = (**cluster).clone();
     cluster.security.epoch += 1;
-    // Without homes, the tasks of volumes would start on the new nodes at once, with empty folders.
-    let gets_homes = !request.keep_nodes
-        && cluster.level < Level::HOMES
-        && request.description.level >= Level::HOMES
-        && (state.tasks()).any(|t| t.node.is_some() && crate::state::volumes::of_task(t).next().is_some());
-    if gets_homes {
-        cluster.level = Level::HOMES;
-    }
     if !request.keep_nodes {
-        begin_life(state, &mut cluster, request);
+        begin_life(&mut cluster, request.node);
     }
-    put_cluster(&mut scratch, cluster);
+    scratch.put(Object::Cluster(Arc::new(cluster)));
     // A backup does not know which of its tokens were revoked later, and which of its invitations were used.
     for (id, _) in state.tokens().filter(|_| !request.keep_nodes) {
         scratch.delete(Key::Access(id));
@@ -332,19 +328,12 @@ pub fn revive(state: &State, request: &Revival, now: Timestamp) -> Result<Admitt
     ))
 }
 
-fn begin_life(state: &State, cluster: &mut Cluster, request: &Revival) {
-    let can_harm_original =
-        state.acme().is_some() || state.volumes().any(|v| v.upkeep.protection.backup.is_some());
-    if can_harm_original && request.description.level >= Level::LIVES {
-        cluster.level = cluster.level.max(Level::LIVES);
-    }
-    if cluster.level >= Level::LIVES {
-        let lives = &mut cluster.later_lives;
-        // The ID of the node is random, so two restores of one backup begin different lives.
-        lives.push(request.node.short());
-        lives.drain(..lives.len().saturating_sub(Cluster::LIVES_MAX));
-        cluster.is_drill = true;
-    }
+fn begin_life(cluster: &mut Cluster, first_node: NodeId) {
+    let lives = &mut cluster.later_lives;
+    // The ID of the node is random, so two restores of one backup begin different lives.
+    lives.push(first_node.short());
+    lives.drain(..lives.len().saturating_sub(Cluster::LIVES_MAX));
+    cluster.is_drill = true;
 }
 
 /// Marks the unfinished tasks of a removed node as Orphaned.

@@ -101,7 +101,8 @@ fn before_last_change<'a>(state: &State, stack: &'a Stack) -> Option<&'a Arc<Sta
                 .iter()
                 .all(|c| manual_guards::only_guards(state, stack, c));
         let only_rights = revision.release.is_none() && changes.iter().all(only_changes_rights);
-        if !changes.is_empty() && (only_guards || only_rights) {
+        let only_reading = stacks::way_back::only_renews_reading(stack, revision, &changes);
+        if !changes.is_empty() && (only_guards || only_rights || only_reading) {
             Arc::make_mut(revision).source_role = SourceRole::Reworded;
         }
     }

@@ -7,6 +7,7 @@ use model::object::{Service, Task};
 use model::task_state::TaskState;
 
 use crate::schedule::filter::may_run;
+use crate::state::deploy_records::without_off_managers;
 use crate::state::{Scratch, State};
 
 /// Updates the tasks that differ from the present spec only in their placement. A task leaves its node by its own constraints, so it
@@ -21,7 +22,8 @@ pub(super) fn hand_down(scratch: &mut Scratch, service: &Service) {
         t.is_live() && t.status.state == TaskState::Running && t.spec.placement != wanted.placement
     });
     for task in Vec::from_iter(behind.cloned()) {
-        if let Some(placed) = task.spec.placed_like(wanted)
+        if let Some(placed) =
+            (task.spec.placed_like(wanted)).or_else(|| without_off_managers(&task.spec, wanted))
             && placed.runs_like(wanted)
             && may_stay(scratch, service, &task)
             && scratch.has_room(service.id)

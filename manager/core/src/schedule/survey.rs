@@ -1,6 +1,6 @@
 //! Finds the scope of a volume and the node with its data, from its users and from the folders that nodes report.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use model::object::{Key, Object, Service, Task, Upkeep, Volume, VolumeClaim, VolumeRole};
@@ -245,24 +245,4 @@ pub(crate) fn claim(scratch: &mut Scratch, surveys: Vec<Survey>, node: NodeId) -
         scratch.put(Object::Volume(Arc::new(volume)));
     }
     claims
-}
-
-/// Stores the volumes that tasks use or have used, when the cluster reaches the level that has homes. Tasks that run get
-/// their claims, by which their agents learn that they are homes.
-pub(crate) fn record_all(scratch: &mut Scratch) {
-    let tasks: Vec<Arc<Task>> = scratch.tasks().filter(|t| t.node.is_some()).cloned().collect();
-    let mut seen = BTreeSet::new();
-    for task in &tasks {
-        for (name, mount) in of_task(task).filter(|(name, _)| seen.insert(name.clone())) {
-            let Survey { volume, .. } = survey(scratch, (task, &earlier_tasks(scratch, task)), name, mount);
-            if volume.home.is_some() || volume.scope == VolumeScope::Node {
-                scratch.put(Object::Volume(Arc::new(volume)));
-            }
-        }
-        let known = of_task(task).filter_map(|(name, _)| scratch.volume(&name));
-        let claims: Vec<VolumeClaim> = known.filter(|v| v.home == task.node).map(|v| v.claim()).collect();
-        if !claims.is_empty() && task.running_at.is_some() && !task.status.state.is_terminal() {
-            scratch.edit_task(task.id, |t| t.volumes = claims);
-        }
-    }
 }

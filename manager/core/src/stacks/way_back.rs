@@ -9,8 +9,9 @@ use model::object::{
 use model::spec::ServiceSpec;
 
 use super::{changes_by_revision, differences, objects_at};
-use crate::state::deploy_records::{keeps_version, only_changes_rights};
+use crate::state::deploy_records::{keeps_version, only_changes_rights, without_off_managers};
 use crate::state::migrations::is_awaited;
+use crate::state::stack_history::with_counters_of;
 use crate::state::{Kind, State};
 use crate::txn::Change;
 
@@ -24,12 +25,38 @@ pub(crate) fn is_deploy(stack: &Stack, number: u64) -> bool {
         .is_some_and(|r| r.kind == RevisionKind::Deploy)
 }
 
+/// Whether a deploy of unchanged files has only stored what an earlier release read in another way: it had ignored the key `expose`, and
+/// had added a constraint for tokens. Such a revision is no new version.
+pub(crate) fn only_renews_reading(stack: &Stack, revision: &StackRevision, changes: &[Change]) -> bool {
+    let sources = stack
+        .source_at(revision.number.saturating_sub(1))
+        .zip(stack.source_at(revision.number));
+    let is_renewal = |change: &Change| {
+        let (Some(Object::Service(was)), Some(Object::Service(is))) = (&change.before, &change.after) else {
+            return false;
+        };
+        let mut spec = with_counters_of(&was.spec, &is.spec);
+        if spec.exposed_ports.is_empty() {
+            spec.exposed_ports.clone_from(&is.spec.exposed_ports);
+        }
+        spec.task = without_off_managers(&spec.task, &is.spec.task).unwrap_or(spec.task);
+        spec.is_confined = is.spec.is_confined;
+        spec == *is.spec
+    };
+    revision.source_role == SourceRole::Deployed
+        && revision.release.is_none()
+        && sources.is_some_and(|(old, new)| !old.is_too_large && old.has_texts_of(new))
+        && changes.iter().all(is_renewal)
+}
+
 /// The last revision in which a user has changed a service or deployed something new. Scalings do not count.
-fn present_version(state: &State, stack: &Stack) -> Option<u64> {
+pub(crate) fn present_version(state: &State, stack: &Stack) -> Option<u64> {
     let mut all = stack.history.iter().zip(changes_by_revision(state, stack));
     let found = all.rfind(|(revision, changes)| {
         let counts = |c: &Change| is_deploy(stack, revision.number) || matches!(c.key, Key::Service(_));
-        !revision.is_automatic && changes.iter().any(|c| counts(c) && !keeps_version(c))
+        !revision.is_automatic
+            && !only_renews_reading(stack, revision, changes)
+            && changes.iter().any(|c| counts(c) && !keeps_version(c))
     });
     found.map(|(revision, _)| revision.number)
 }

@@ -6,7 +6,7 @@ use std::mem::discriminant;
 use model::object::{
     DeployRecord, DeployResult, Key, Object, Service, Stack, StackPoint, StackRevision, UpdateState,
 };
-use model::spec::{DependencyCondition, ServiceSpec};
+use model::spec::{DependencyCondition, ServiceSpec, TaskSpec};
 use model::standing::ServiceView;
 use model::{Level, ServiceId, Timestamp};
 
@@ -116,6 +116,20 @@ pub(crate) fn only_changes_rights(change: &Change) -> bool {
         return false;
     };
     was.spec.is_confined != is.spec.is_confined && was.spec.mode == is.spec.mode && keeps_version(change)
+}
+
+/// The constraint by which release 0.6 has kept the tasks of tokens off managers. Their next deploy removes it.
+pub(crate) const OFF_MANAGERS: &str = "node.role==worker";
+
+/// A spec without [`OFF_MANAGERS`], if `wanted` lacks it. No file had that constraint, so its end
+/// must not make new containers for a Compose service or a pod either.
+pub(crate) fn without_off_managers(spec: &TaskSpec, wanted: &TaskSpec) -> Option<TaskSpec> {
+    let (last, others) = spec.placement.constraints.split_last()?;
+    (last == OFF_MANAGERS && *others == *wanted.placement.constraints).then(|| {
+        let mut spec = spec.clone();
+        spec.placement.constraints.pop();
+        spec
+    })
 }
 
 /// The name of a changed service, and the result of the deploys that await it; `None` for a scaling or a restart.

@@ -268,7 +268,7 @@ fn replaces_data_folder(state: &State, name: &str, old: &StackSource, new: &Stac
 }
 
 /// The first revision of a stack that had objects before it had a record.
-fn found(state: &State, name: &str) -> Option<Arc<StackRevision>> {
+pub(crate) fn found(state: &State, name: &str) -> Option<Arc<StackRevision>> {
     let at = state
         .stack_objects(name)
         .filter(|o| !o.is_earlier())

@@ -1,7 +1,6 @@
 //! Finds the owner of a volume. All rights for a volume follow from it.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use model::object::{Key, Object, Service, Task, Volume, VolumeOwner};
@@ -9,7 +8,7 @@ use model::policy::VOLUME_OWNER_LABEL;
 use model::spec::{DiskVolume, Labels, Mount, MountKind, TaskSpec, template_prefix};
 use model::{Level, NodeId};
 
-use super::{of_task, on_disk, with_service_name};
+use super::{of_task, with_service_name};
 use crate::state::{Scratch, State, stack_by_name, stack_of_service};
 
 /// The owner of the volume with this name. If the cluster knows nothing of the volume, this is the stack that may create it.
@@ -64,14 +63,17 @@ pub(crate) fn find<'a>(state: &'a State, name: &str, task: Option<&'a Task>) -> 
     by_evidence(state, name, task).or_else(|| {
         let mut folders = state.nodes_with_files(name).chain(state.nodes_that_mount(name));
         let exists = state.volume(name).is_some() || folders.next().is_some();
-        (exists && state.level() >= Level::VOLUME_OWNERS)
-            .then(|| by_revisions(state, name).unwrap_or(VolumeOwner::Nobody))
+        (exists && state.level() >= Level::VOLUME_OWNERS).then_some(VolumeOwner::Nobody)
     })
 }
 
 /// The owner in the record of a volume. Without one, the labels of its folders decide, and then the services that mount it. `task`
 /// may mount it by a template.
-fn by_evidence<'a>(state: &'a State, name: &str, task: Option<&'a Task>) -> Option<VolumeOwner<&'a str>> {
+pub(crate) fn by_evidence<'a>(
+    state: &'a State,
+    name: &str,
+    task: Option<&'a Task>,
+) -> Option<VolumeOwner<&'a str>> {
     let recorded = state.volume(name).and_then(|volume| volume.owner.as_ref());
     (recorded.map(VolumeOwner::borrowed))
         .or_else(|| by_folders(state, name))
@@ -156,19 +158,6 @@ pub(crate) fn of_copy(state: &State, name: &str, source: &str) -> Option<VolumeO
     to_record(state, find(state, name, None).map_or(source, |_| name), None)
 }
 
-/// For a record from an older level whose folder is empty or has no labels: the stack of its name, if a kept revision mounts it.
-fn by_revisions<'a>(state: &'a State, name: &str) -> Option<VolumeOwner<&'a str>> {
-    let stack = stack_by_name(state, &state.volume(name)?.name)?;
-    let mounts = |service: &Service| {
-        on_disk(&service.spec.task).any(|volume| can_mean(&service.spec.name, volume.name, name))
-    };
-    let revisions = state.stack(stack).into_iter().flat_map(|stack| &stack.history);
-    let earlier = revisions.flat_map(|revision| revision.before.iter().cloned());
-    let mut objects = state.stack_objects(stack).chain(earlier);
-    let is_mounted = objects.any(|object| matches!(&object, Object::Service(service) if mounts(service)));
-    is_mounted.then_some(VolumeOwner::Stack(stack))
-}
-
 /// Whether a record from an older level still lacks its owner. The description of its home then keeps the labels of the folder.
 pub(crate) fn is_pending(state: &State, volume: &Volume) -> bool {
     volume.owner.is_none() && state.level() >= Level::VOLUME_OWNERS
@@ -191,27 +180,6 @@ pub(crate) fn record_pending(scratch: &mut Scratch, home: NodeId) {
     }));
     for volume in completed {
         scratch.require_unchanged(Key::Volume(volume.id));
-        scratch.put(Object::Volume(Arc::new(volume)));
-    }
-}
-
-/// Gives each mounted volume its owner, when the cluster reaches the level that has owners. The others wait for [`record_pending`].
-pub(crate) fn record_all(scratch: &mut Scratch) {
-    let mut tasks: BTreeMap<String, &Task> = BTreeMap::new();
-    for task in scratch.tasks() {
-        for (name, _) in of_task(task) {
-            tasks.insert(name, task);
-        }
-    }
-    let migrate = |old: &Arc<Volume>| {
-        let mut volume = (**old).clone();
-        let (name, task) = (&old.name, tasks.get(&old.name).copied());
-        volume.owner = by_evidence(scratch, name, task).map(VolumeOwner::owned);
-        volume.upkeep.had_backup = old.upkeep.last_backup.is_some();
-        volume
-    };
-    let migrated: Vec<Volume> = scratch.volumes().map(migrate).collect();
-    for volume in migrated {
         scratch.put(Object::Volume(Arc::new(volume)));
     }
 }

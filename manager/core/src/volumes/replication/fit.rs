@@ -11,7 +11,8 @@ use model::{Bytes, NodeId, TaskId};
 
 use super::group::Group;
 use crate::allocate;
-use crate::schedule::{OFF_MANAGERS, constraint, explain, filter, managers};
+use crate::schedule::{constraint, explain, filter, managers};
+use crate::state::deploy_records::OFF_MANAGERS;
 use crate::state::{members, volumes};
 
 /// Maximum number of nodes whose reasons one message has.

@@ -1,0 +1,54 @@
+//! Converts the state that an earlier release has stored, from level 3 on.
+//!
+//! A step only adds records. It changes no spec of a service or task, so nothing restarts. Where an earlier release has not recorded
+//! what its user wanted, a step keeps data and refuses access. `tests/stored/` has a state of each release.
+
+mod logins;
+mod stacks;
+#[cfg(test)]
+mod tests;
+mod volumes;
+
+use std::sync::Arc;
+
+use model::Level;
+use model::object::{Cluster, Object};
+
+use crate::state::Scratch;
+
+/// The first level whose state has the volumes and their homes.
+const WITH_HOMES: Level = Level::new(5);
+/// The first level whose state has the hooks that an upgrade of a stack has passed.
+const WITH_PASSED_HOOKS: Level = Level::new(8);
+
+/// Brings the state to [`Level::OURS`]. A state of that level stays as it is.
+pub(crate) fn convert(scratch: &mut Scratch) {
+    let Some(cluster) = scratch.cluster().filter(|own| own.level < Level::OURS).cloned() else {
+        return;
+    };
+    scratch.put(Object::Cluster(Arc::new(Cluster {
+        level: Level::OURS,
+        ..(*cluster).clone()
+    })));
+    if cluster.level < WITH_HOMES {
+        volumes::record_homes(scratch);
+    }
+    if cluster.level < WITH_PASSED_HOOKS {
+        stacks::pass_hooks(scratch);
+    }
+    // A cluster of level 8 may have been raised to it, so it needs these steps too.
+    volumes::record_owners(scratch);
+    stacks::begin_histories(scratch);
+    stacks::keep_undeclared_files(scratch);
+    stacks::record_successes(scratch);
+    logins::bind_to_registries(scratch);
+}
+
+/// As [`convert`], for the state in a backup, whose nodes will never report their volumes.
+pub(crate) fn convert_backup(scratch: &mut Scratch) {
+    let lacks_homes = scratch.level() < WITH_HOMES;
+    convert(scratch);
+    if lacks_homes {
+        volumes::await_unseen_files(scratch);
+    }
+}
