@@ -64,6 +64,9 @@ mod host_api;
 mod agent;
 mod metrics;
 
+#[cfg(test)]
+mod stored_tests;
+
 pub use ::image::RegistrySettings;
 pub use agent::{Agent, AgentConfig, AgentError, ContainerSettings};
 pub use causes::chain;

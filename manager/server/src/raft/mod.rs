@@ -613,6 +613,8 @@ mod crash_tests;
 mod fault_tests;
 #[cfg(test)]
 mod seal_tests;
+#[cfg(test)]
+mod stored_tests;
 
 #[cfg(test)]
 mod tests {
