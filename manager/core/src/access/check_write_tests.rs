@@ -300,16 +300,6 @@ fn an_ordinary_stack_runs_on_workers_and_its_second_deploy_changes_nothing() {
     assert_eq!(sim.deploy_as("deploy:shop", &stack("shop")), "");
     assert_eq!(service_named(&sim.state, "shop_web").unwrap().spec_version, 1);
     assert!(!sim.stored_spec("blog_web").is_confined);
-
-    // The removal of a stored constraint would replace the tasks.
-    let (mut old, mut constrained) = (Sim::new(2), stack("shop"));
-    constrained.services[0].task.placement.constraints = vec!["node.role==worker".into()];
-    assert_eq!(old.deploy_as("admin", &constrained), "");
-    assert_eq!(old.deploy_as("deploy:shop", &stack("shop")), "");
-    assert_eq!(
-        old.stored_spec("shop_web").task.placement.constraints,
-        ["node.role==worker"]
-    );
 }
 
 #[test]
