@@ -675,6 +675,11 @@ const ALL: &[(&str, Start, Scenario)] = &[
         silent_daemons::tasks_outlive_silent_daemons,
     ),
     (
+        "an update waits for each node",
+        Start::Cluster(1, 1),
+        silent_daemons::an_update_waits_for_each_node,
+    ),
+    (
         "a locked manager serves its names and routes",
         Start::Cluster(1, 0),
         silent_daemons::a_locked_manager_serves,

@@ -167,6 +167,9 @@ pub fn wanted_network(
     attached: &BTreeSet<TaskId>,
     serving: &BTreeSet<TaskId>,
 ) -> WantedNetwork {
+    // The node confirms its assignments when this network is in effect, which can be before the worker of a task withdraws it.
+    let is_wanted = |id: &TaskId| set.tasks.get(id).is_none_or(|task| task.desired.is_live());
+    let serving = &BTreeSet::from_iter(serving.iter().copied().filter(is_wanted));
     let mut net = WantedNetwork {
         own: set.peers.get(&node).and_then(|peer| host(&peer.address)),
         data_path_port: set.peers.values().find_map(|peer| peer.data_path_port),

@@ -755,3 +755,28 @@ fn a_starting_task_gets_clients_only_while_no_task_is_healthy() {
         assert_eq!(published, by_port, "{name}");
     }
 }
+
+#[test]
+fn an_own_task_loses_its_clients_with_the_order_to_stop() {
+    use model::task_state::DesiredState;
+    for (desired, has_clients) in [(DesiredState::Running, true), (DesiredState::Shutdown, false)] {
+        let own = Task {
+            desired,
+            addresses: vec![(NEAR, ip("10.0.0.1"))],
+            ..a_task()
+        };
+        let mut web = service(1, NEAR, Vec::new(), Vec::new());
+        (web.mode, web.networks[0].vips) = (EndpointMode::Vip, vec![ip("10.0.0.9")]);
+        let here = BTreeSet::from([own.id]);
+        let set = AssignmentSet {
+            tasks: [(own.id, Arc::new(own))].into(),
+            services: [(web.id, Arc::new(web))].into(),
+            ..AssignmentSet::default()
+        };
+        let withdrawn = wanted_network(&set, NodeId(1), &here, &BTreeSet::new());
+        assert_eq!(
+            wanted_network(&set, NodeId(1), &here, &here) != withdrawn,
+            has_clients
+        );
+    }
+}

@@ -23,6 +23,7 @@ use model::task_state::{DesiredState, TaskState};
 use model::{NetworkId, NodeId, ServiceId, Timestamp, template};
 
 pub use audiences::Audiences;
+pub(crate) use audiences::senders;
 pub use ingress::{IngressDiffs, Routing};
 
 use crate::access::metadata_addresses;

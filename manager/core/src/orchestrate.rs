@@ -14,6 +14,7 @@ mod new_networks;
 mod new_placement;
 mod next_spec;
 mod node;
+mod node_wait;
 mod pace;
 mod port_wait;
 mod reap;
@@ -47,6 +48,7 @@ pub(crate) use begun::has_reached_all_slots;
 pub(crate) use kept_files::only_restarts;
 pub(crate) use lost::{give_up, has_run, holds_slot};
 pub(crate) use node::enforce_node;
+pub(crate) use node_wait::NodeWait;
 pub use restart::{Restart, ended_by_itself, restart_after};
 pub(crate) use route_handover::{RouteTakers, may_run_twice};
 pub(crate) use start_rules::{lost_restart, names_other_restart};
@@ -64,15 +66,24 @@ pub(crate) type SlotTasks = Vec<Arc<Task>>;
 pub(crate) fn reconcile(
     scratch: &mut Scratch,
     id: ServiceId,
+    nodes: &mut NodeWait<'_>,
     now: Timestamp,
     ids: &mut dyn IdSource,
 ) -> Option<Timestamp> {
-    let wake_at = drive(scratch, id, now, ids);
+    let mut wake = Wake::default();
+    wake.at_some(drive(scratch, id, nodes, now, ids));
+    nodes.show(scratch, id, &mut wake);
     stop_timeout::hand_down(scratch, id);
-    wake_at
+    wake.at
 }
 
-fn drive(scratch: &mut Scratch, id: ServiceId, now: Timestamp, ids: &mut dyn IdSource) -> Option<Timestamp> {
+fn drive(
+    scratch: &mut Scratch,
+    id: ServiceId,
+    nodes: &mut NodeWait<'_>,
+    now: Timestamp,
+    ids: &mut dyn IdSource,
+) -> Option<Timestamp> {
     sleep::enforce(scratch, id, now);
     lost::review_service(scratch, id);
     let Some(service) = scratch.service(id).cloned() else {
@@ -115,7 +126,7 @@ fn drive(scratch: &mut Scratch, id: ServiceId, now: Timestamp, ids: &mut dyn IdS
     if are_closed && !is_shut_out && scratch.has_room(id) {
         open_slots_for_rollout(scratch, &service, &wanted, now, ids, &mut wake);
         if scratch.has_room(id) {
-            update::drive(scratch, id, &wanted, now, ids, &mut wake);
+            update::drive(scratch, id, &wanted, nodes, now, ids, &mut wake);
         }
     }
     // The rollout may have changed the spec back to the earlier one, and the replicas with it.

@@ -6,13 +6,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use model::ids::IdSource;
-use model::object::{Key, NodeState, Object, Task};
+use model::object::{Key, NodeState, Object, Service, Task};
 use model::task_state::DesiredState;
 use model::{Level, NodeId, ServiceId, TaskId, Timestamp};
 
 use crate::allocate;
+use crate::assignments;
+use crate::network::confirmations::Confirmations;
 use crate::nodes::node_health::UnregisteredNodes;
-use crate::orchestrate;
+use crate::orchestrate::{self, NodeWait};
 use crate::schedule;
 use crate::stacks;
 use crate::state::volumes;
@@ -228,6 +230,8 @@ pub struct Plan {
     pub txn: Txn,
     /// Services that must be checked again even without a change, each with the time.
     pub wake: BTreeMap<ServiceId, Timestamp>,
+    /// The nodes whose confirmation each rollout awaits, for [`Confirmations::note_waits`].
+    pub awaited: BTreeMap<ServiceId, BTreeSet<NodeId>>,
     /// For each task without a node or an address: the reason, as a text for the user.
     pub report: BTreeMap<TaskId, String>,
     /// The time when a revision of a stack or a removed stack becomes too old; absent: the plan found or sought none.
@@ -259,7 +263,7 @@ impl Default for PlanLimits {
 }
 
 /// Plans the next transaction for the objects in `dirty`. After the transaction is applied, the next plan is empty,
-/// unless [`Plan::rest`] has more work. Nodes in `unregistered` get no new tasks.
+/// unless [`Plan::rest`] has more work. Nodes in `unregistered` get no new tasks. No rollout waits for the confirmation of a node.
 pub fn plan(
     state: &State,
     dirty: &Dirty,
@@ -267,15 +271,16 @@ pub fn plan(
     now: Timestamp,
     ids: &mut dyn IdSource,
 ) -> Plan {
-    plan_within(PlanLimits::default(), state, dirty, unregistered, now, ids)
+    plan_within(PlanLimits::default(), state, dirty, unregistered, None, now, ids)
 }
 
-/// The same as [`plan`], with other limits.
+/// The same as [`plan`], with other limits. With `confirmations`, rollouts wait until the nodes have the new addresses.
 pub fn plan_within(
     limits: PlanLimits,
     state: &State,
     dirty: &Dirty,
     unregistered: &UnregisteredNodes,
+    confirmations: Option<&Confirmations>,
     now: Timestamp,
     ids: &mut dyn IdSource,
 ) -> Plan {
@@ -284,7 +289,15 @@ pub fn plan_within(
     // Each round leaves out one more service. Nearly always the first round fits.
     loop {
         let without: BTreeSet<ServiceId> = left_out.keys().copied().collect();
-        let (mut plan, budget) = attempt((limits.service, &without), state, &dirty, unregistered, now, ids);
+        let (mut plan, budget) = attempt(
+            (limits.service, &without),
+            state,
+            &dirty,
+            unregistered,
+            confirmations,
+            now,
+            ids,
+        );
         match budget.largest().filter(|_| budget.total() > limits.entry) {
             // Tasks can do without moves to new nodes.
             Some(_) if dirty.joined => dirty.to_mut().joined = false,
@@ -310,7 +323,15 @@ pub fn why_too_large(
 ) -> Option<String> {
     let mut dirty = Dirty::default();
     dirty.add_service(id);
-    let plan = plan_within(limits, state, &dirty, &UnregisteredNodes::default(), now, ids);
+    let plan = plan_within(
+        limits,
+        state,
+        &dirty,
+        &UnregisteredNodes::default(),
+        None,
+        now,
+        ids,
+    );
     let advice = if state.level() < Level::SHARED_SPECS {
         "raise the feature level with rswarm swarm update --level newest, so that its tasks share one spec"
     } else {
@@ -329,6 +350,7 @@ fn attempt(
     state: &State,
     dirty: &Dirty,
     unregistered: &UnregisteredNodes,
+    confirmations: Option<&Confirmations>,
     now: Timestamp,
     ids: &mut dyn IdSource,
 ) -> (Plan, Budget) {
@@ -344,7 +366,14 @@ fn attempt(
     for node in all_nodes.into_iter().flatten().chain(dirty.nodes.iter().copied()) {
         volumes::owner::record_pending(&mut scratch, node);
     }
-    reconcile(&mut scratch, (&services, dirty.first), now, ids, &mut plan);
+    reconcile(
+        &mut scratch,
+        (&services, dirty.first),
+        confirmations,
+        now,
+        ids,
+        &mut plan,
+    );
     scratch.budget.iter_mut().for_each(Budget::double);
     let room = dirty.room || dirty.all;
     // Each change of a service may make room in a quota.
@@ -375,7 +404,14 @@ fn attempt(
         if services.is_empty() {
             break;
         }
-        reconcile(&mut scratch, (&services, None), now, ids, &mut plan);
+        reconcile(
+            &mut scratch,
+            (&services, None),
+            confirmations,
+            now,
+            ids,
+            &mut plan,
+        );
     }
     let has_stacks = dirty.stacks || dirty.all;
     plan.stacks_expire_at = (has_stacks.then(|| stacks::forget_unneeded(&mut scratch, now))).flatten();
@@ -407,9 +443,12 @@ fn check_nodes(scratch: &mut Scratch, dirty: &Dirty) -> BTreeSet<ServiceId> {
     if dirty.freed || (!nodes.is_empty() && state.has_dependents()) {
         services.extend(state.removed_services());
     }
-    // Global services may need a task on a changed node, or must remove one.
+    // Global services may need a task on a changed node, or must remove one. A rollout may have waited for the node.
     if !nodes.is_empty() {
-        services.extend(state.services().filter(|s| s.spec.mode.is_global()).map(|s| s.id));
+        let depends_on_nodes = |s: &&Arc<Service>| {
+            s.spec.mode.is_global() || s.update.as_ref().is_some_and(|u| u.state.is_active())
+        };
+        services.extend(state.services().filter(depends_on_nodes).map(|s| s.id));
     }
     for node in nodes {
         let touched = scratch.touched();
@@ -423,6 +462,7 @@ fn check_nodes(scratch: &mut Scratch, dirty: &Dirty) -> BTreeSet<ServiceId> {
 fn reconcile(
     scratch: &mut Scratch,
     (services, first): (&BTreeSet<ServiceId>, Option<ServiceId>),
+    confirmations: Option<&Confirmations>,
     now: Timestamp,
     ids: &mut dyn IdSource,
     plan: &mut Plan,
@@ -438,8 +478,13 @@ fn reconcile(
         let touched = scratch.touched();
         // Before the history of the service is cut, because its ended tasks show which volumes have data.
         volumes::record_use(scratch, *id);
-        if let Some(at) = orchestrate::reconcile(scratch, *id, now, ids) {
+        let mut nodes = NodeWait::new(confirmations, assignments::senders, now);
+        if let Some(at) = orchestrate::reconcile(scratch, *id, &mut nodes, now, ids) {
             plan.wake.insert(*id, at);
+        }
+        let awaited = nodes.into_awaited();
+        if !awaited.is_empty() {
+            plan.awaited.insert(*id, awaited);
         }
         require_unchanged_if_touched(scratch, touched, Key::Service(*id));
     }

@@ -187,3 +187,40 @@ pub(crate) fn a_host_that_shuts_down_sends_a_last_round(bed: &Bed) -> Outcome {
     let rows = std::fs::read_to_string(bed.host(1).data().join("volumes/data/_data/rows"))?;
     equal("the files", rows.as_str(), "last\n")
 }
+
+/// The daemon of h2 hangs, and later applies its assignments slowly. Its port serves all the time, and has the new version when the
+/// command ends.
+pub(crate) fn an_update_waits_for_each_node(bed: &Bed) -> Outcome {
+    let other = bed.host(2);
+    let site =
+        "--name site --replicas 2 --constraint node.hostname==h1 -p 8004:8080 --update-order start-first";
+    let work = "sh -c 'echo hello $VERSION >/www/index.html; exec httpd -f -p 8080 -h /www'";
+    let check = "--health-cmd 'wget -q -O /dev/null http://127.0.0.1:8080/index.html' --health-interval 200ms --health-start-period 60s";
+    bed.ok(
+        1,
+        &format!("{CREATE} {site} {check} --env VERSION=one web:v1 {work}"),
+    )?;
+    serves(bed, other, 8004)?;
+    let has_only = |version: &str| (0..20).try_for_each(|_| contains(&ask(bed, other, 8004)?, version));
+
+    other.pause();
+    let waited = bed.types(1, "service update --timeout 15s --env-add VERSION=two site");
+    let answers = has_only("hello one");
+    other.resume();
+    let said = waited?.all();
+    contains(&said, "did not converge in time")?;
+    contains(&said, "for node h2 to confirm the new addresses")?;
+    answers?;
+    until("the update completes", PATIENCE, || {
+        let said = bed.ok(1, "service inspect --format {{.UpdateStatus.Message}} site")?;
+        Ok(is(said.trim(), "update completed"))
+    })?;
+    has_only("hello two")?;
+
+    other.kill();
+    other.boot_with(&[("FAILPOINTS", "agent.before_assign=sleep(700)")])?;
+    other.answers()?;
+    bed.settled(1, 1)?;
+    bed.ok(1, "service update --env-add VERSION=three site")?;
+    has_only("hello three")
+}

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
+use manager_core::network::confirmations::Confirmations;
 use manager_core::network::connection_drains::ConnectionDrains;
 use manager_core::nodes::node_health::UnregisteredNodes;
 use manager_core::{Action, Dirty, PlanLimits, State, Txn, admit};
@@ -61,6 +62,8 @@ pub struct Cluster {
     pub views: BTreeMap<NodeId, (u64, AssignmentSet)>,
     /// Stopping tasks that must wait until other nodes send them no more connections.
     pub drains: ConnectionDrains,
+    /// The addresses of services in a rollout that each node has confirmed to the present leader.
+    pub confirmations: Confirmations,
     /// Node → number of the message that the node must acknowledge when its assignments are in effect.
     pub asked: BTreeMap<NodeId, u64>,
     pub(super) streams: BTreeMap<NodeId, u64>,
@@ -134,6 +137,7 @@ impl Cluster {
             hosts: BTreeMap::new(),
             views: BTreeMap::new(),
             drains: ConnectionDrains::default(),
+            confirmations: Confirmations::default(),
             asked: BTreeMap::new(),
             streams: BTreeMap::new(),
             heard: BTreeMap::new(),

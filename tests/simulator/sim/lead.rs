@@ -3,7 +3,7 @@
 
 use manager_core::nodes::node_health::UnregisteredNodes;
 use manager_core::plan::plan_within;
-use manager_core::{Action, Dirty, State, Txn, plan};
+use manager_core::{Action, Dirty, PlanLimits, State, Txn};
 use model::ServiceId;
 use model::object::Object;
 
@@ -152,9 +152,11 @@ impl Cluster {
                 &state,
                 &dirty,
                 &unregistered,
+                Some(&self.confirmations),
                 now,
                 &mut self.rng,
             );
+            self.confirmations.note_waits(&state, &next.awaited, now);
             crate::invariants::check_plan(&state, &next.txn)?;
             if !next.rest.is_empty() {
                 cut += 1;
@@ -210,10 +212,12 @@ impl Cluster {
         }
         let now = self.managers.log_now(self.now);
         let unregistered = self.unregistered();
-        let again = plan(
+        let again = plan_within(
+            PlanLimits::default(),
             &self.remembered(),
             &Dirty::everything(),
             &unregistered,
+            Some(&self.confirmations),
             now,
             &mut self.rng.clone(),
         );

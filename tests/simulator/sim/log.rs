@@ -198,11 +198,13 @@ impl Cluster {
             }
             let changed = !diff.is_empty();
             agent::apply(view, diff);
-            let (message, free) = self.drains.send(
-                (node, self.streams.get(&node).copied().unwrap_or_default()),
-                view,
-                changed,
-            );
+            let stream = (node, self.streams.get(&node).copied().unwrap_or_default());
+            let asks = self.confirmations.prepare(node, &self.state, view);
+            let (mut message, free) = self.drains.send(stream, view, changed || asks);
+            if asks {
+                message.acknowledge = self.drains.last(stream);
+                self.confirmations.sent(node, message.acknowledge);
+            }
             nodes.extend(free);
             if message.send {
                 self.told += 1;

@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use manager_core::clocks::log_time::LogClock;
+use manager_core::network::confirmations::Confirmations;
 use manager_core::network::connection_drains::ConnectionDrains;
 use manager_core::nodes::node_health::{HeartbeatMonitor, STALE_LEADER_MAX};
 use manager_core::{Dirty, Entry, State};
@@ -238,6 +239,7 @@ impl Cluster {
         self.asked.clear();
         self.drains = ConnectionDrains::default();
         self.drains.restart(&self.state);
+        self.confirmations = Confirmations::default();
         self.heard.clear();
         self.counters.clear();
         self.upkeep = UpkeepLead::new(self.managers.log_now(now));

@@ -236,6 +236,7 @@ impl Cluster {
         self.asked.remove(&node);
         let stream = self.drains.open(node);
         self.streams.insert(node, stream);
+        self.confirmations.open(node);
         self.views.insert(node, (self.told, self.whole(node)));
         self.tell([node].into());
         self.upkeep.register(&self.state, node);
@@ -285,6 +286,11 @@ impl Cluster {
             .filter(|_| up_to_date && host.heard)
         {
             self.asked.remove(&node);
+            if self.confirmations.acknowledged(node, asked) {
+                for service in self.confirmations.take_waiting() {
+                    self.dirty.add_service(service);
+                }
+            }
             let free = self.drains.acknowledged(node, asked);
             self.tell(free);
         }

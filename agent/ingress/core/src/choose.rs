@@ -104,6 +104,11 @@ impl ConnectFailures {
         }
     }
 
+    /// Whether the latest connection has failed.
+    pub fn has_any(self) -> bool {
+        self.in_a_row > 0
+    }
+
     /// Whether other backends are preferred at this time.
     pub fn exclude(self, now: Duration) -> bool {
         self.in_a_row >= FAILURES_TO_EXCLUDE && now < self.latest + EXCLUSION

@@ -40,6 +40,7 @@ mod request;
 mod rules;
 mod settings;
 mod short_writes;
+mod stale_table;
 mod tcp;
 mod tls;
 mod upload;

@@ -26,12 +26,14 @@ use crate::calls::{ListenerCounts, Listeners, ProxyCall, ProxyHello, Unusable};
 use crate::frames::{self, FrameReader};
 use crate::settings::ProxySettings;
 use crate::worker::{ProcessState, ProxyWorker};
-use crate::{backend_tls, clock, tls};
+use crate::{backend_tls, clock, stale_table, tls};
 
 /// The most control connections at a time. Further ones wait.
 const MAX_CONTROL_CONNECTIONS: usize = 64;
 /// The event about a sleeping pool repeats at this interval, in case the daemon missed it or failed to wake the pool.
 const WANTED_POOL_INTERVAL: Duration = Duration::from_secs(1);
+/// The pause between two checks of the table while the daemon is away.
+const STALE_TABLE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Runs the proxy on this thread and on threads of its own. It returns when a retired process has finished.
 ///
@@ -60,6 +62,7 @@ pub fn serve(
         sticky_errors: Default::default(),
         password_threads: Arc::new(Semaphore::new(workers.div_ceil(2))),
         next_log_line: 0.into(),
+        has_stale_table: false.into(),
     });
     let plain = listeners.http.into_iter().map(|socket| (Arc::new(socket), false));
     let listeners: Vec<_> = plain
@@ -91,6 +94,7 @@ pub fn serve(
         is_retired: Cell::new(false),
         retiring: Notify::new(),
         machines_set_by: Cell::new(None),
+        called_at: Cell::new(clock::now()),
     });
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
@@ -117,11 +121,14 @@ struct ProxyProcess {
     retiring: Notify,
     /// The number of the control connection that named the silent machines.
     machines_set_by: Cell<Option<u64>>,
+    /// The time of the daemon's latest call. A daemon that hangs keeps its connection open.
+    called_at: Cell<Duration>,
 }
 
 impl ProxyProcess {
     async fn run(self: Rc<Self>, control: std::os::unix::net::UnixListener) -> io::Result<()> {
         tokio::task::spawn_local(self.clone().accept_control(UnixListener::from_std(control)?));
+        tokio::task::spawn_local(self.clone().check_table());
         let finished = async {
             self.retiring.notified().await;
             let deadline = clock::now() + self.state.limits.retirement;
@@ -142,6 +149,26 @@ impl ProxyProcess {
             }
         }
         Ok(())
+    }
+
+    /// Lets the health path fail while the daemon is away and a pool has no backend that accepts connections.
+    async fn check_table(self: Rc<Self>) {
+        let limits = &self.state.limits;
+        let is_alone = || clock::now() >= self.called_at.get() + limits.daemon_silence;
+        loop {
+            tokio::time::sleep(STALE_TABLE_INTERVAL).await;
+            if !is_alone() {
+                continue;
+            }
+            let failed = self.on_workers(|worker| worker.failed_pools()).await;
+            let failed = failed.into_iter().flatten().collect();
+            let (accepted, has_lost_pool) = stale_table::call_backends(failed, limits.connect).await;
+            (self.state.has_stale_table).store(has_lost_pool && is_alone(), Relaxed);
+            if !accepted.is_empty() {
+                self.on_workers(move |worker| worker.forget_failures(&accepted))
+                    .await;
+            }
+        }
     }
 
     async fn accept_control(self: Rc<Self>, listener: UnixListener) {
@@ -199,6 +226,8 @@ impl ProxyProcess {
         fn reply(result: Result<impl Serialize, String>) -> io::Result<Vec<u8>> {
             frames::encode(frames::CALL, &result)
         }
+        self.called_at.set(clock::now());
+        self.state.has_stale_table.store(false, Relaxed);
         let mut sockets = Vec::new();
         let frame = match call {
             // The error of the parser may quote a private key.

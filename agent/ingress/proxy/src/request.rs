@@ -3,6 +3,7 @@
 use std::cell::Cell;
 use std::convert::Infallible;
 use std::rc::Rc;
+use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
 use http::header::{CONNECTION, LOCATION, SET_COOKIE, UPGRADE};
@@ -257,6 +258,10 @@ fn normal_target(sent: &Uri, facts: &RequestFacts<'_>) -> Result<Uri, StatusCode
 fn health(worker: &ProxyWorker) -> Response<ReplyContent> {
     match &worker.options.borrow().unfit_because {
         Some(reason) => plain_text(StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")),
+        None if worker.process.has_stale_table.load(Relaxed) => plain_text(
+            StatusCode::SERVICE_UNAVAILABLE,
+            "the daemon of this node does not answer, and a route reaches no task\n".into(),
+        ),
         None => plain_text(StatusCode::OK, "OK\n".into()),
     }
 }

@@ -82,6 +82,8 @@ pub struct ProxyLimits {
     pub given_up: Duration,
     /// The longest life of a retired process.
     pub retirement: Duration,
+    /// The time without a call after which the daemon counts as away. A daemon calls at least every 5 s.
+    pub daemon_silence: Duration,
 }
 
 impl Default for ProxyLimits {
@@ -104,6 +106,7 @@ impl Default for ProxyLimits {
             hanging: seconds(10),
             given_up: Duration::from_millis(500),
             retirement: seconds(3600),
+            daemon_silence: seconds(10),
         }
     }
 }

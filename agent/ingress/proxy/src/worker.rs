@@ -7,7 +7,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
 
 use http::{HeaderName, HeaderValue, StatusCode, Uri};
@@ -26,6 +26,7 @@ use crate::passwords::Passwords;
 use crate::pool::{LivePool, StickyErrors};
 use crate::prepared_rules::PreparedRules;
 use crate::settings::ProxyLimits;
+use crate::stale_table::PoolAddresses;
 use crate::tls::ProxyTls;
 use crate::{clock, outbox};
 
@@ -47,6 +48,8 @@ pub(crate) struct ProcessState {
     pub(crate) sticky_errors: StickyErrors,
     pub(crate) password_threads: Arc<Semaphore>,
     pub(crate) next_log_line: AtomicU64,
+    /// Whether the daemon is away, and no backend of some pool accepts a connection.
+    pub(crate) has_stale_table: AtomicBool,
 }
 
 /// A route in the form that requests need.
@@ -307,6 +310,28 @@ impl ProxyWorker {
         }
         self.used_backends.set_machines(machines);
         clock::wake_all();
+    }
+
+    /// Returns the pools in which the latest connection of this worker to each backend has failed.
+    pub(crate) fn failed_pools(&self) -> PoolAddresses {
+        let pools = self.pools.borrow();
+        let failed = pools.iter().filter_map(|(key, pool)| {
+            let backends = pool.backends.borrow();
+            let has_failed = !backends.is_empty() && backends.iter().all(|b| b.failures.get().has_any());
+            has_failed.then(|| (key.clone(), backends.iter().map(|b| b.address).collect()))
+        });
+        failed.collect()
+    }
+
+    /// Forgets the failed connections to backends that have accepted one since.
+    pub(crate) fn forget_failures(&self, accepted: &BTreeSet<SocketAddr>) {
+        for pool in self.pools.borrow().values() {
+            for backend in pool.backends.borrow().iter() {
+                if accepted.contains(&backend.address) {
+                    backend.failures.take();
+                }
+            }
+        }
     }
 
     /// Returns this worker's part of the counters.

@@ -221,3 +221,24 @@ async fn the_health_path_needs_no_host_route_or_certificate() {
     assert_eq!(secure.ask("GET /up", "").await.status, 503);
     assert_eq!(proxy.control.access_log(0).await.unwrap().lines.len(), 1);
 }
+
+#[tokio::test]
+async fn the_health_path_fails_while_the_daemon_is_away_and_a_route_reaches_no_task() {
+    let limits = ProxyLimits {
+        daemon_silence: SHORT,
+        ..ProxyLimits::default()
+    };
+    let (gone, socket) = refusing("a");
+    let mut proxy = TestProxy::with(2, limits, &[gone]).await;
+    proxy
+        .edit(|table| table.options.health_path = Some("/up".into()))
+        .await;
+    let health_is = async |status| proxy.get("/up", "").await.status == status;
+    assert_eq!(proxy.get("/", "").await.status, 502);
+    eventually("the path fails", async || health_is(503).await).await;
+    proxy.control.hello().await.unwrap();
+    assert!(health_is(200).await, "the daemon is back");
+    eventually("the path fails again", async || health_is(503).await).await;
+    let _listener = socket.listen(8).unwrap();
+    eventually("the task is back", async || health_is(200).await).await;
+}

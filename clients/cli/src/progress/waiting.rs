@@ -52,7 +52,8 @@ struct Entry<'a> {
     /// The exit code, once the service has a result.
     code: Option<u8>,
     has_warned_of_check: bool,
-    has_warned_of_ports: bool,
+    /// The last warning of the rollout that was shown.
+    port_warning: String,
 }
 
 /// The services of one command.
@@ -170,7 +171,7 @@ impl<'a> Waiting<'a> {
                     stable_at: None,
                     code: None,
                     has_warned_of_check: false,
-                    has_warned_of_ports: false,
+                    port_warning: String::new(),
                 });
                 entry.followed.put_service((*service).clone(), target);
                 Some(id)
@@ -218,7 +219,7 @@ impl<'a> Waiting<'a> {
         }
         if let Some(update) = &entry.followed.service.update
             && !update.port_warning.is_empty()
-            && !std::mem::replace(&mut entry.has_warned_of_ports, true)
+            && std::mem::replace(&mut entry.port_warning, update.port_warning.clone()) != update.port_warning
         {
             self.output.warn(&format!("Warning: {}", update.port_warning));
         }

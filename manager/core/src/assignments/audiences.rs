@@ -3,11 +3,13 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use model::object::Service;
+use model::object::{Node, Service, Task};
 use model::spec::PublishMode;
+use model::task_state::TaskState;
 use model::{NetworkId, ServiceId};
 
-use super::Routing;
+use super::{Routing, ingress};
+use crate::network::routes::serves_routes;
 use crate::state::State;
 
 /// Each service with each of its networks, in order. Without a network: any node may need the service.
@@ -42,6 +44,25 @@ impl Audiences {
 /// Whether the tasks of a node can reach a service: it has a port on all nodes, or is in one of the networks `near`.
 pub(super) fn reaches(service: &Service, near: &BTreeSet<NetworkId>) -> bool {
     is_published(service) || networks(service).any(|network| near.contains(&network))
+}
+
+/// The nodes that may send clients to a service: by a port, a route or a common network. All of them get its endpoint information.
+pub(crate) fn senders(state: &State, service: &Service) -> Vec<Arc<Node>> {
+    if is_published(service) {
+        return state.nodes().cloned().collect();
+    }
+    let is_routed = state.has_routes() && ingress::is_any_behind_proxy(state, &[service.id].into());
+    let networks = BTreeSet::from_iter(networks(service).filter(|id| state.network(*id).is_some()));
+    let is_near = |task: &Arc<Task>| {
+        task.status.state >= TaskState::Assigned
+            && !task.status.state.is_terminal()
+            && task.addresses.iter().any(|(id, _)| networks.contains(id))
+    };
+    let sends = |node: &&Arc<Node>| {
+        (is_routed && serves_routes(state, node))
+            || (!networks.is_empty() && state.tasks_of_node(node.id).any(is_near))
+    };
+    state.nodes().filter(sends).cloned().collect()
 }
 
 fn is_published(service: &Service) -> bool {

@@ -16,6 +16,7 @@ use model::task_state::{DesiredState, TaskState};
 use model::{Bytes, Level, NanoCpus, NodeId, ServiceId, Timestamp};
 
 use crate::admit::{self, Admitted, ClusterRequest, Refusal, StackVerdict};
+use crate::network::confirmations::Confirmations;
 use crate::nodes::node_health::UnregisteredNodes;
 use crate::plan::{Dirty, Plan, PlanLimits, plan_within};
 use crate::state::State;
@@ -74,6 +75,8 @@ pub(crate) struct Sim {
     /// Whether a plan looks only at the objects that have changed, and at no time.
     pub(crate) follows_changes: bool,
     pub(crate) limits: PlanLimits,
+    /// Absent: no rollout waits for nodes.
+    pub(crate) confirmations: Option<Confirmations>,
     /// Lowest number of running tasks since the test last reset this field.
     pub(crate) fewest: usize,
     pub(crate) most: usize,
@@ -91,6 +94,7 @@ impl Sim {
             replication_at: None,
             follows_changes: false,
             limits: PlanLimits::default(),
+            confirmations: None,
             fewest: usize::MAX,
             most: 0,
         };
@@ -198,7 +202,18 @@ impl Sim {
             dirty.add_everything();
         }
         let all = UnregisteredNodes::default();
-        let next = plan_within(self.limits, &self.state, &dirty, &all, self.now, &mut self.ids);
+        let next = plan_within(
+            self.limits,
+            &self.state,
+            &dirty,
+            &all,
+            self.confirmations.as_ref(),
+            self.now,
+            &mut self.ids,
+        );
+        if let Some(confirmations) = &mut self.confirmations {
+            confirmations.note_waits(&self.state, &next.awaited, self.now);
+        }
         self.dirty = next.rest.clone();
         next
     }
@@ -1261,7 +1276,7 @@ fn subnets_can_be_added_to_a_network_and_nothing_else_changes() {
     assert_eq!(sim.state.check(), Ok(()));
 }
 
-fn port(published: u16, mode: PublishMode) -> PortSpec {
+pub(super) fn port(published: u16, mode: PublishMode) -> PortSpec {
     PortSpec {
         name: String::new(),
         protocol: Default::default(),

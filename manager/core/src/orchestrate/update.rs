@@ -16,6 +16,7 @@ use super::begun::{begun, is_added, of_rollout, start_of_deadlines};
 use super::deadlines::{deadline_failure, deadline_of, end_of_hold, is_given_up, is_late, is_overdue};
 use super::kept_files::unreplaced;
 use super::node::{self, waits_for_daemon};
+use super::node_wait::NodeWait;
 use super::pace::{SlotProgress, pace};
 use super::restart::{PREPARE_PAUSE, ended_by_itself, wait_after};
 use super::revision::{resumed, roll_back};
@@ -36,6 +37,7 @@ pub(super) fn drive(
     scratch: &mut Scratch,
     id: ServiceId,
     wanted: &[SlotKey],
+    nodes: &mut NodeWait<'_>,
     now: Timestamp,
     ids: &mut dyn IdSource,
     wake: &mut Wake,
@@ -79,7 +81,7 @@ pub(super) fn drive(
     if status.state == UpdateState::Canary {
         return;
     }
-    if retire_superseded(scratch, &service, &slots, now) {
+    if retire_superseded(scratch, &service, &slots, nodes, now) {
         slots = slots_of(scratch, id, wanted);
     }
     let progress: BTreeMap<SlotKey, SlotProgress> = slots
@@ -112,9 +114,17 @@ pub(super) fn drive(
     }
     let mut budget = StopBudget::for_rollout(&service, now);
     if !recreate::is_preparing(scratch, &service) {
-        hand_over(scratch, &service, &slots, &config, &mut budget, now, wake);
+        hand_over(
+            scratch,
+            &service,
+            &slots,
+            &config,
+            (&mut budget, nodes),
+            now,
+            wake,
+        );
     }
-    make_room(scratch, &service, &slots, &config, &mut budget);
+    make_room(scratch, &service, &slots, &config, &mut budget, nodes);
     let begun = begun(&service, &slots);
     if canaries_are_waiting(&status, &config, begun, &progress) {
         wait_for_promotion(scratch, id, &status, &config);
@@ -162,8 +172,8 @@ pub(super) fn drive(
         )
     };
     let over = progress.values().all(is_over);
-    if over {
-        complete(scratch, &service, &status, now);
+    if over && let Some(warning) = nodes.lets_end(scratch, &service) {
+        complete(scratch, &service, &status, &warning, now);
     }
 }
 
@@ -504,14 +514,22 @@ fn retire_superseded(
     scratch: &mut Scratch,
     service: &Service,
     slots: &BTreeMap<SlotKey, SlotTasks>,
+    nodes: &mut NodeWait<'_>,
     now: Timestamp,
 ) -> bool {
     let mut any = false;
     for tasks in slots.values() {
         let old = || tasks.iter().filter(|t| t.is_live() && !service.is_current(t));
+        let has_choice = old().nth(1).is_some();
         let serves = |t: &&Arc<Task>| {
             let running = port_wait::is_up(scratch, service, t, now) && t.desired == DesiredState::Running;
-            (running, t.desired == DesiredState::Running, t.status.state)
+            let is_needed = has_choice && nodes.has_disconnected_user(scratch, service, t);
+            (
+                running,
+                is_needed,
+                t.desired == DesiredState::Running,
+                t.status.state,
+            )
         };
         let may_stay = |t: &&Arc<Task>| t.status.state > TaskState::Ready || !service.takes_back(t);
         let kept = old().filter(may_stay).max_by_key(serves).map(|t| t.id);
@@ -579,7 +597,7 @@ fn hand_over(
     service: &Service,
     slots: &BTreeMap<SlotKey, SlotTasks>,
     config: &UpdateConfig,
-    budget: &mut StopBudget<'_>,
+    (budget, nodes): (&mut StopBudget<'_>, &mut NodeWait<'_>),
     now: Timestamp,
     wake: &mut Wake,
 ) {
@@ -611,6 +629,9 @@ fn hand_over(
             continue;
         }
         for old in tasks.iter().filter(|t| t.is_live() && !service.is_current(t)) {
+            if nodes.holds(scratch, service, old, Some(fresh)) {
+                continue;
+            }
             if order == UpdateOrder::StopFirst
                 && (waits_for_daemon(scratch, old) || !budget.spend(scratch, old))
             {
@@ -629,6 +650,7 @@ fn make_room(
     slots: &BTreeMap<SlotKey, SlotTasks>,
     config: &UpdateConfig,
     budget: &mut StopBudget<'_>,
+    nodes: &mut NodeWait<'_>,
 ) {
     let allowed = service.spec.slots.unavailable(slots.len() as u64);
     if allowed == 0 || config.order == UpdateOrder::StopFirst {
@@ -646,7 +668,7 @@ fn make_room(
         }
         missing += u64::from(costs);
         for old in live().filter(|t| !service.is_current(t)) {
-            if budget.spend(scratch, old) {
+            if !nodes.holds(scratch, service, old, None) && budget.spend(scratch, old) {
                 scratch.edit_task(old.id, |t| t.desired = DesiredState::Shutdown);
             }
         }
@@ -804,7 +826,8 @@ fn change_slot(
     make_task(scratch, service, (slot, 0), spec, desired, now, now, ids);
 }
 
-fn complete(scratch: &mut Scratch, service: &Service, status: &UpdateStatus, now: Timestamp) {
+/// Ends the rollout. `warning` names the nodes that may still use its old tasks, or is empty.
+fn complete(scratch: &mut Scratch, service: &Service, status: &UpdateStatus, warning: &str, now: Timestamp) {
     let (state, mut message) = if status.state == UpdateState::RollbackStarted {
         (UpdateState::RollbackCompleted, "rollback completed".to_owned())
     } else {
@@ -817,6 +840,9 @@ fn complete(scratch: &mut Scratch, service: &Service, status: &UpdateStatus, now
     if !status.verdict.is_empty() {
         message = format!("{message}; {}", status.verdict);
     }
+    if !warning.is_empty() {
+        message = format!("{message}; {warning}");
+    }
     // If the rollout gave up on a new task, the old task continues.
     drop_prepared(scratch, service);
     scratch.edit_service(service.id, |s| {
@@ -828,6 +854,9 @@ fn complete(scratch: &mut Scratch, service: &Service, status: &UpdateStatus, now
             u.state = state;
             u.set_message(message);
             u.completed_at = Some(now);
+            if !warning.is_empty() {
+                warning.clone_into(&mut u.port_warning);
+            }
         }
     });
 }

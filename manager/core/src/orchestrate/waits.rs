@@ -51,9 +51,16 @@ pub fn rollout_waits_for_task(state: &State, service: &Service) -> Option<String
 
 /// The waits of all operations on a service.
 pub(super) fn all(state: &State, service: &Service) -> impl Iterator<Item = String> {
-    [of_move, of_rollout, of_ports, recreate::reason, of_new_slots]
-        .into_iter()
-        .filter_map(|find| find(state, service))
+    [
+        of_move,
+        of_nodes,
+        of_rollout,
+        of_ports,
+        recreate::reason,
+        of_new_slots,
+    ]
+    .into_iter()
+    .filter_map(|find| find(state, service))
 }
 
 fn of_move(state: &State, service: &Service) -> Option<String> {
@@ -82,6 +89,11 @@ fn of_move(state: &State, service: &Service) -> Option<String> {
             why
         })
     })
+}
+
+fn of_nodes(_: &State, service: &Service) -> Option<String> {
+    let status = service.update.as_ref().filter(|u| u.waiting)?;
+    Some(format!("the rollout {}", status.message))
 }
 
 fn of_rollout(state: &State, service: &Service) -> Option<String> {

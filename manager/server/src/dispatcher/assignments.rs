@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use manager_core::State;
 use manager_core::assignments::{self, IngressDiffs, Rounds, Views};
 use manager_core::network::challenge_acks::ChallengeAcks;
+use manager_core::network::confirmations::{ASK_AGAIN_AFTER, Confirmations};
 use manager_core::network::connection_drains::ConnectionDrains;
 use model::assignment::AssignmentSet;
 use model::{Level, NodeId, Timestamp};
@@ -13,7 +14,7 @@ use parking_lot::Mutex;
 use proto::dispatch::{AssignmentsMessage, AssignmentsRequest};
 use proto::parts::SentLists;
 use proto::shared_specs::SharedSpecs;
-use tokio::sync::{Notify, Semaphore};
+use tokio::sync::{Notify, Semaphore, watch};
 use tokio::task::JoinSet;
 use tonic::Status;
 
@@ -50,6 +51,10 @@ pub(crate) struct Assignments {
     ingress_diffs: Mutex<IngressDiffs>,
     /// Stopping tasks to which other nodes may still send connections of clients.
     drains: Mutex<ConnectionDrains>,
+    /// The addresses of services in a rollout that each node has put into effect.
+    pub(crate) confirmations: Mutex<Confirmations>,
+    /// Changes when a node has given an answer for which a rollout may wait.
+    pub(crate) addresses_confirmed: watch::Sender<()>,
     /// The ACME challenges that each node answers.
     pub(crate) challenges: Mutex<ChallengeAcks>,
     /// Notified when a node has confirmed a challenge.
@@ -83,6 +88,8 @@ impl Assignments {
             lists: Mutex::default(),
             ingress_diffs: Mutex::default(),
             drains: Mutex::default(),
+            confirmations: Mutex::default(),
+            addresses_confirmed: watch::Sender::default(),
             challenges: Mutex::default(),
             challenge_confirmed: Notify::new(),
             streams: Mutex::default(),
@@ -123,6 +130,7 @@ impl Assignments {
         send: NodeSender<AssignmentsMessage>,
     ) {
         self.challenges.lock().open(node);
+        self.confirmations.lock().open(node);
         let mut sent = SentAssignments {
             node,
             stream: self.drains.lock().open(node),
@@ -170,6 +178,7 @@ impl Assignments {
             tokio::select! {
                 () = next_change, if !is_leaving => {}
                 () = self.acknowledgement(node, acknowledge, &wake), if is_leaving => return,
+                () = self.missing_answer(node), if acknowledge != 0 && !is_leaving => {}
                 () = send.closed() => return,
             }
         }
@@ -221,13 +230,17 @@ impl Assignments {
             (sent.node, sent.stream),
             full || whole != AssignmentsMessage::default(),
         );
-        let (mut message, free) = self.drains.lock().send(stream, &wanted, is_news);
+        let asks = self.confirmations.lock().prepare(sent.node, &state, &wanted);
+        let (mut message, free) = self.drains.lock().send(stream, &wanted, is_news || asks);
         self.sessions.wake(&free);
         let number = self.drains.lock().last(stream);
         let has_challenge = message.send
             && number != 0
             && (self.challenges.lock()).send(sent.node, wanted.ingress.as_ref(), number);
-        if is_leaving || has_challenge {
+        if asks && number != 0 {
+            self.confirmations.lock().sent(sent.node, number);
+        }
+        if is_leaving || has_challenge || asks {
             message.acknowledge = number;
         }
         let frames = (message.send).then(|| frames::split(whole, full, state.index(), message.acknowledge));
@@ -238,6 +251,14 @@ impl Assignments {
     async fn acknowledgement(&self, node: NodeId, number: u64, wake: &Notify) {
         while !self.drains.lock().has_done(node, number) {
             wake.notified().await;
+        }
+    }
+
+    /// Returns when it is time to ask a node again for its confirmation, or never.
+    async fn missing_answer(&self, node: NodeId) {
+        tokio::time::sleep(ASK_AGAIN_AFTER).await;
+        if !self.confirmations.lock().is_asked(node) {
+            std::future::pending::<()>().await;
         }
     }
 
@@ -257,6 +278,9 @@ impl Assignments {
         self.sessions.check(node, session)?;
         if self.challenges.lock().acknowledged(node, number) {
             self.challenge_confirmed.notify_one();
+        }
+        if self.confirmations.lock().acknowledged(node, number) {
+            self.addresses_confirmed.send_replace(());
         }
         let mut concerned = self.drains.lock().acknowledged(node, number);
         if self.sessions.is_leaving(node, session) == Some(true) {

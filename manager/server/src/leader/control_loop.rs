@@ -11,7 +11,7 @@ use manager_core::{Dirty, PlanLimits};
 use model::{ServiceId, Timestamp};
 
 use crate::clock::sleep_until;
-use crate::dispatcher::Sessions;
+use crate::dispatcher::{Assignments, Sessions};
 use crate::leader::write_queue::WriteQueue;
 use crate::raft::{DiskState, LogEvent, ProposeError, Subscription};
 use crate::random::RandomIds;
@@ -32,7 +32,7 @@ const PLAN_BYTES_MIN: usize = 64 << 10;
 const LEFT_OUT_PAUSE: Duration = Duration::from_secs(2);
 
 /// Runs the control loop whenever this manager is the leader. Returns when the Raft log has stopped.
-pub(crate) async fn run(writer: Arc<WriteQueue>, sessions: Arc<Sessions>) {
+pub(crate) async fn run(writer: Arc<WriteQueue>, sessions: Arc<Sessions>, assignments: Arc<Assignments>) {
     let mut role = writer.log.role();
     loop {
         let term = match role.wait_for(|r| r.leader || r.stopped).await {
@@ -47,7 +47,7 @@ pub(crate) async fn run(writer: Arc<WriteQueue>, sessions: Arc<Sessions>) {
         }
         tracing::info!(term, "leading the cluster");
         tokio::select! {
-            () = async { sessions.wait_until_ready(term).await; lead(&writer, &sessions).await } => {}
+            () = async { sessions.wait_until_ready(term).await; lead(&writer, &sessions, &assignments).await } => {}
             _ = role.wait_for(|r| !r.leader || r.term != term) => {}
         }
     }
@@ -55,7 +55,7 @@ pub(crate) async fn run(writer: Arc<WriteQueue>, sessions: Arc<Sessions>) {
 
 /// Plans changes and writes them to the Raft log. Returns when the log refuses a proposal, for example because this
 /// manager is no longer the leader.
-async fn lead(writer: &WriteQueue, sessions: &Sessions) {
+async fn lead(writer: &WriteQueue, sessions: &Sessions, assignments: &Assignments) {
     let log = &writer.log;
     let mut subscription = log.subscribe();
     let planner = writer.planner();
@@ -68,6 +68,8 @@ async fn lead(writer: &WriteQueue, sessions: &Sessions) {
     let mut unregistered = UnregisteredNodes::default();
     let (mut checked, mut check_at) = (Timestamp(0), Some(Timestamp(0)));
     let pause = || check_pause(log.read().node_count()).max(CHECK_EVERY);
+    let mut answers = assignments.addresses_confirmed.subscribe();
+    assignments.confirmations.lock().forget_waits();
     loop {
         if dirty.is_empty() {
             tokio::select! {
@@ -77,6 +79,7 @@ async fn lead(writer: &WriteQueue, sessions: &Sessions) {
                 },
                 // This fails only when the dispatcher is dropped, and then the log is closed as well.
                 _ = registrations.changed(), if check_at.is_none() => check_at = Some(checked + pause()),
+                Ok(()) = answers.changed() => answers.mark_changed(),
                 () = sleep_until(check_at, sessions.uptime()) => {}
                 () = sleep_until(unregistered.settles_at, sessions.uptime()) => {}
                 () = sleep_until(timers.values().min().copied(), log.now()) => {}
@@ -102,6 +105,14 @@ async fn lead(writer: &WriteQueue, sessions: &Sessions) {
                 dirty.add_joined();
             }
         }
+        if answers.borrow_and_update().has_changed() {
+            // In a large cluster, one plan serves the answers of many nodes.
+            let at = log.now() + check_pause(log.read().node_count());
+            for service in assignments.confirmations.lock().take_waiting() {
+                let timer = timers.entry(service).or_insert(at);
+                *timer = at.min(*timer);
+            }
+        }
         expire(&mut timers, &mut dirty, log.now());
         if stacks_expire_at.take_if(|at| *at <= log.now()).is_some() {
             dirty.add_stacks();
@@ -113,13 +124,25 @@ async fn lead(writer: &WriteQueue, sessions: &Sessions) {
         drain(&mut subscription, &mut dirty);
         let timer = Timer::start(&PLANS);
         let state = log.with_calendar(log.read());
-        let decide = || plan_within(limits, &state, &dirty, &unregistered, log.now(), &mut RandomIds);
+        let (confirmations, now) = (assignments.confirmations.lock().clone(), log.now());
+        let decide = || {
+            plan_within(
+                limits,
+                &state,
+                &dirty,
+                &unregistered,
+                Some(&confirmations),
+                now,
+                &mut RandomIds,
+            )
+        };
         let next = if state.task_count() < LONG_PLANS_FROM {
             decide()
         } else {
             tokio::task::block_in_place(decide)
         };
         let index = state.index();
+        (assignments.confirmations.lock()).note_waits(&state, &next.awaited, now);
         drop(state);
         drop(timer);
         timers.extend(next.wake);

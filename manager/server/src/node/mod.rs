@@ -580,7 +580,11 @@ impl Manager {
         let dispatcher = Arc::new(dispatcher);
         let problems = Arc::new(ProblemWatch::new(log.clone(), dispatcher.clone()));
         tasks.spawn(problems.clone().run(writer.clone()));
-        tasks.spawn(control_loop::run(writer.clone(), dispatcher.sessions.clone()));
+        tasks.spawn(control_loop::run(
+            writer.clone(),
+            dispatcher.sessions.clone(),
+            dispatcher.assignments.clone(),
+        ));
         tasks.spawn(volume_loop::run(
             writer.clone(),
             dispatcher.sessions.clone(),
