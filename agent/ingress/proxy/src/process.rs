@@ -94,6 +94,7 @@ pub fn serve(
         is_retired: Cell::new(false),
         retiring: Notify::new(),
         machines_set_by: Cell::new(None),
+        table_set_by: Cell::new(None),
         called_at: Cell::new(clock::now()),
     });
     let runtime = tokio::runtime::Builder::new_current_thread()
@@ -121,6 +122,8 @@ struct ProxyProcess {
     retiring: Notify,
     /// The number of the control connection that named the silent machines.
     machines_set_by: Cell<Option<u64>>,
+    /// The number of the daemon's control connection. The keeper of the floating address calls too, also without a daemon.
+    table_set_by: Cell<Option<u64>>,
     /// The time of the daemon's latest call. A daemon that hangs keeps its connection open.
     called_at: Cell<Duration>,
 }
@@ -226,8 +229,13 @@ impl ProxyProcess {
         fn reply(result: Result<impl Serialize, String>) -> io::Result<Vec<u8>> {
             frames::encode(frames::CALL, &result)
         }
-        self.called_at.set(clock::now());
-        self.state.has_stale_table.store(false, Relaxed);
+        if matches!(call, Ok(ProxyCall::Replace(_) | ProxyCall::Change(_))) {
+            self.table_set_by.set(Some(number));
+        }
+        if self.table_set_by.get() == Some(number) {
+            self.called_at.set(clock::now());
+            self.state.has_stale_table.store(false, Relaxed);
+        }
         let mut sockets = Vec::new();
         let frame = match call {
             // The error of the parser may quote a private key.

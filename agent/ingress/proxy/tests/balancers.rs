@@ -236,6 +236,9 @@ async fn the_health_path_fails_while_the_daemon_is_away_and_a_route_reaches_no_t
     let health_is = async |status| proxy.get("/up", "").await.status == status;
     assert_eq!(proxy.get("/", "").await.status, 502);
     eventually("the path fails", async || health_is(503).await).await;
+    let other = ingress_proxy::Control::connect(&proxy.path).await.unwrap();
+    other.hello().await.unwrap();
+    assert!(health_is(503).await, "only the sender of the table counts");
     proxy.control.hello().await.unwrap();
     assert!(health_is(200).await, "the daemon is back");
     eventually("the path fails again", async || health_is(503).await).await;
