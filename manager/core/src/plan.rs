@@ -6,13 +6,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use model::ids::IdSource;
-use model::object::{Key, NodeState, Object, Task};
+use model::object::{Key, NodeState, Object, Service, Task};
 use model::task_state::DesiredState;
 use model::{NodeId, ServiceId, TaskId, Timestamp};
 
 use crate::allocate;
+use crate::assignments;
+use crate::network::confirmations::Confirmations;
 use crate::nodes::node_health::UnregisteredNodes;
-use crate::orchestrate;
+use crate::orchestrate::{self, NodeWait};
 use crate::schedule;
 use crate::stacks;
 use crate::state::volumes;
@@ -219,6 +221,8 @@ pub struct Plan {
     pub txn: Txn,
     /// Services that must be checked again even without a change, each with the time.
     pub wake: BTreeMap<ServiceId, Timestamp>,
+    /// The nodes whose confirmation each rollout awaits, for [`Confirmations::note_waits`].
+    pub awaited: BTreeMap<ServiceId, BTreeSet<NodeId>>,
     /// For each task without a node or an address: the reason, as a text for the user.
     pub report: BTreeMap<TaskId, String>,
     /// The time when a revision of a stack or a removed stack becomes too old; absent: the plan found or sought none.
@@ -250,7 +254,7 @@ impl Default for PlanLimits {
 }
 
 /// Plans the next transaction for the objects in `dirty`. After the transaction is applied, the next plan is empty,
-/// unless [`Plan::rest`] has more work. Nodes in `unregistered` get no new tasks.
+/// unless [`Plan::rest`] has more work. Nodes in `unregistered` get no new tasks. No rollout waits for the confirmation of a node.
 pub fn plan(
     state: &State,
     dirty: &Dirty,
@@ -258,15 +262,16 @@ pub fn plan(
     now: Timestamp,
     ids: &mut dyn IdSource,
 ) -> Plan {
-    plan_within(PlanLimits::default(), state, dirty, unregistered, now, ids)
+    plan_within(PlanLimits::default(), state, dirty, unregistered, None, now, ids)
 }
 
-/// The same as [`plan`], with other limits.
+/// The same as [`plan`], with other limits. With `confirmations`, rollouts wait until the nodes have the new addresses.
 pub fn plan_within(
     limits: PlanLimits,
     state: &State,
     dirty: &Dirty,
     unregistered: &UnregisteredNodes,
+    confirmations: Option<&Confirmations>,
     now: Timestamp,
     ids: &mut dyn IdSource,
 ) -> Plan {
@@ -275,7 +280,15 @@ pub fn plan_within(
     // Each round leaves out one more service. Nearly always the first round fits.
     loop {
         let without: BTreeSet<ServiceId> = left_out.keys().copied().collect();
-        let (mut plan, budget) = attempt((limits.service, &without), state, &dirty, unregistered, now, ids);
+        let (mut plan, budget) = attempt(
+            (limits.service, &without),
+            state,
+            &dirty,
+            unregistered,
+            confirmations,
+            now,
+            ids,
+        );
         match budget.largest().filter(|_| budget.total() > limits.entry) {
             // Tasks can do without moves to new nodes.
             Some(_) if dirty.joined => dirty.to_mut().joined = false,
@@ -301,7 +314,15 @@ pub fn why_too_large(
 ) -> Option<String> {
     let mut dirty = Dirty::default();
     dirty.add_service(id);
-    let plan = plan_within(limits, state, &dirty, &UnregisteredNodes::default(), now, ids);
+    let plan = plan_within(
+        limits,
+        state,
+        &dirty,
+        &UnregisteredNodes::default(),
+        None,
+        now,
+        ids,
+    );
     Some(format!(
         "the service cannot be planned, because its next step has {} bytes and a log entry holds {}: give it fewer replicas, ports or volumes",
         plan.too_large.get(&id)?,
@@ -315,6 +336,7 @@ fn attempt(
     state: &State,
     dirty: &Dirty,
     unregistered: &UnregisteredNodes,
+    confirmations: Option<&Confirmations>,
     now: Timestamp,
     ids: &mut dyn IdSource,
 ) -> (Plan, Budget) {
@@ -330,7 +352,14 @@ fn attempt(
     for node in all_nodes.into_iter().flatten().chain(dirty.nodes.iter().copied()) {
         volumes::owner::record_pending(&mut scratch, node);
     }
-    reconcile(&mut scratch, (&services, dirty.first), now, ids, &mut plan);
+    reconcile(
+        &mut scratch,
+        (&services, dirty.first),
+        confirmations,
+        now,
+        ids,
+        &mut plan,
+    );
     scratch.budget.iter_mut().for_each(Budget::double);
     let room = dirty.room || dirty.all;
     // Each change of a service may make room in a quota.
@@ -361,7 +390,14 @@ fn attempt(
         if services.is_empty() {
             break;
         }
-        reconcile(&mut scratch, (&services, None), now, ids, &mut plan);
+        reconcile(
+            &mut scratch,
+            (&services, None),
+            confirmations,
+            now,
+            ids,
+            &mut plan,
+        );
     }
     let has_stacks = dirty.stacks || dirty.all;
     plan.stacks_expire_at = (has_stacks.then(|| stacks::forget_unneeded(&mut scratch, now))).flatten();
@@ -393,9 +429,12 @@ fn check_nodes(scratch: &mut Scratch, dirty: &Dirty) -> BTreeSet<ServiceId> {
     if dirty.freed || (!nodes.is_empty() && state.has_dependents()) {
         services.extend(state.removed_services());
     }
-    // Global services may need a task on a changed node, or must remove one.
+    // Global services may need a task on a changed node, or must remove one. A rollout may have waited for the node.
     if !nodes.is_empty() {
-        services.extend(state.services().filter(|s| s.spec.mode.is_global()).map(|s| s.id));
+        let depends_on_nodes = |s: &&Arc<Service>| {
+            s.spec.mode.is_global() || s.update.as_ref().is_some_and(|u| u.state.is_active())
+        };
+        services.extend(state.services().filter(depends_on_nodes).map(|s| s.id));
     }
     for node in nodes {
         let touched = scratch.touched();
@@ -409,6 +448,7 @@ fn check_nodes(scratch: &mut Scratch, dirty: &Dirty) -> BTreeSet<ServiceId> {
 fn reconcile(
     scratch: &mut Scratch,
     (services, first): (&BTreeSet<ServiceId>, Option<ServiceId>),
+    confirmations: Option<&Confirmations>,
     now: Timestamp,
     ids: &mut dyn IdSource,
     plan: &mut Plan,
@@ -424,8 +464,13 @@ fn reconcile(
         let touched = scratch.touched();
         // Before the history of the service is cut, because its ended tasks show which volumes have data.
         volumes::record_use(scratch, *id);
-        if let Some(at) = orchestrate::reconcile(scratch, *id, now, ids) {
+        let mut nodes = NodeWait::new(confirmations, assignments::senders, now);
+        if let Some(at) = orchestrate::reconcile(scratch, *id, &mut nodes, now, ids) {
             plan.wake.insert(*id, at);
+        }
+        let awaited = nodes.into_awaited();
+        if !awaited.is_empty() {
+            plan.awaited.insert(*id, awaited);
         }
         require_unchanged_if_touched(scratch, touched, Key::Service(*id));
     }
