@@ -72,7 +72,9 @@ impl tower::Service<http::Request<Body>> for OutgoingCall<'_> {
         self.transport.poll_capacity(cx)
     }
 
-    fn call(&mut self, request: http::Request<Body>) -> Self::Future {
+    fn call(&mut self, mut request: http::Request<Body>) -> Self::Future {
+        let level = request.headers_mut().entry(crate::release::CLIENT_LEVEL);
+        level.or_insert_with(|| crate::release::level().number().into());
         self.transport.start(request)
     }
 }

@@ -375,7 +375,6 @@ const FIRST_CONTAINER: &[(&str, &str)] = &[
     ("clients/client/src/stack/edit/setting.rs", ""),
     ("clients/console/src/deploy_page/setting.rs", ""),
     ("clients/engine-api/", ""),
-    ("manager/core/src/admit/older_client", ""),
     ("manager/core/src/access/follow", "container.image"),
     // They only show it.
     ("clients/cli/src/command/compose/list.rs", ""),

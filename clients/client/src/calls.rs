@@ -1,5 +1,7 @@
 //! The calls of the daemon: over its socket, over the port for users, or inside its process.
 
+pub(crate) mod old_state;
+
 use std::convert::Infallible;
 use std::marker::PhantomData;
 use std::path::{Path, PathBuf};
@@ -7,8 +9,8 @@ use std::pin::Pin;
 use std::sync::{Arc, Once};
 use std::task::{Context, Poll};
 
+use model::NodeId;
 use model::object::{Cluster, Network, Node, Object, Service, Task};
-use model::{Level, NodeId};
 use proto::authz::User;
 use proto::channel::ConnectError;
 use proto::control::audit_client::AuditClient;
@@ -28,7 +30,6 @@ use proto::control::{
 use proto::convert::WireError;
 use proto::host::host_client::HostClient;
 use proto::host::{ContainerDetails, ContainerRequest};
-use proto::release;
 use proto::shared_specs::SharedSpecs;
 use proto::token::TokenText;
 use proto::types::{self, JobTally, Kind, ManagerStatus, ServiceStatus};
@@ -126,7 +127,9 @@ pub struct Transport {
 
 impl Transport {
     async fn send(self, mut request: Request<Body>) -> Result<Response<Body>, BoxError> {
-        (request.headers_mut()).insert(release::CLIENT_LEVEL, Level::OURS.number().into());
+        if old_state::writes_spec(&request) {
+            Box::pin(old_state::await_conversion(self.clone())).await?;
+        }
         if let Some(node) = &self.node {
             request.headers_mut().insert(proto::status::NODE, node.clone());
         }

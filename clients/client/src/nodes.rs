@@ -30,7 +30,11 @@ pub async fn update_spec<E: CallError>(
             }),
             ..UpdateRequest::default()
         };
-        match client.control().update(request).await {
+        match client
+            .control()
+            .update(crate::calls::old_state::without_spec(request))
+            .await
+        {
             Ok(reply) => return Ok((node, reply.into_inner().warnings)),
             Err(status) if status.code() == Code::Aborted => {}
             Err(status) => return Err(status.into()),

@@ -139,7 +139,7 @@ impl Refusal {
     }
 
     /// The refusal of a request that the present condition of an object forbids.
-    pub(crate) fn not_now(message: String) -> Self {
+    pub fn not_now(message: String) -> Self {
         Self::new(RefusalKind::InUse, message)
     }
 

@@ -26,8 +26,8 @@ pub mod certificates;
 // A request becomes a transaction, or a refusal.
 pub mod admit;
 
-// The state of an earlier release becomes that of this one.
-mod upgrade;
+// The state of an earlier release is converted, and its programs run beside this one for a while.
+pub mod upgrade;
 
 // The revisions of stacks get their results.
 pub mod deploys;

@@ -33,15 +33,10 @@ struct Daemon {
 
 impl Daemon {
     async fn start(dir: &Path) -> Self {
-        Self::start_at(dir, model::Level::OURS).await
-    }
-
-    /// Starts a daemon that says that `level` is its highest one.
-    async fn start_at(dir: &Path, level: model::Level) -> Self {
         let config = ManagerConfig {
             data_dir: dir.to_path_buf(),
             hostname: "host".into(),
-            level,
+            level: model::Level::OURS,
         };
         let manager = Manager::open(config).await.unwrap();
         let socket = dir.join("sock");
@@ -258,26 +253,6 @@ async fn running(control: &mut ControlClient<Channel>, n: usize) -> (Vec<String>
             return (up, began.elapsed());
         }
     }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_cluster_of_level_3_keeps_its_services_and_its_level_in_an_upgrade() {
-    let level = async |daemon: &Daemon| {
-        let info = daemon.control().get_info(control::GetInfoRequest {}).await;
-        info.unwrap().into_inner().level
-    };
-    let dir = tempfile::tempdir().unwrap();
-    let old = Daemon::start_at(dir.path(), model::Level::new(3)).await;
-    old.init().await;
-    old.control().create(service("web", 2)).await.unwrap();
-    old.stop().await;
-
-    let daemon = Daemon::start(dir.path()).await;
-    let agent = Agent::start(daemon.channel.clone()).await;
-    running(&mut daemon.control(), 2).await;
-    assert_eq!(level(&daemon).await, 3);
-    agent.task.abort();
-    daemon.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -29,6 +29,8 @@ pub struct Cluster {
     pub security: Security,
     /// Level (format version) with which the cluster writes its log and messages.
     pub level: Level,
+    /// When the leader converted the state of an earlier release, by the clock of the log; absent: no node has run one.
+    pub converted_at: Option<Timestamp>,
     /// The settings for routes.
     pub ingress: crate::spec::IngressSettings,
     /// The names of the lives that restores have begun, oldest first. See [`Cluster::lives`].

@@ -511,12 +511,13 @@ pub struct UpdateStatus {
     pub timed_out: bool,
     /// Whether the budget for stops has paused the rollout. It then goes on when the missing task is ready.
     pub is_held: bool,
-    /// Whether the rollout waits for a dependency of the service, or for a missing task. Managers set this field
-    /// only in responses to clients, and never store it.
+    /// Whether the rollout waits for what `message` names. Only the wait for a node is stored. Managers add the wait
+    /// for a dependency or for a missing task in responses to clients.
     pub waiting: bool,
     /// The verdict of the cluster about the canaries, with its evidence; empty: there is none. The rollback after an abort has it, too.
     pub verdict: String,
-    /// The warning about the first new task that has not listened on its ports within a minute; empty: there is none.
+    /// The warning about the first new task that has not listened on its ports within a minute, or, at the end, about the
+    /// nodes that have not confirmed the new addresses; empty: there is none.
     pub port_warning: String,
 }
 

@@ -121,8 +121,6 @@ pub struct StackSpec {
     pub opens_routes: Vec<String>,
     /// The grace period of the tasks that this deploy replaces; absent: that of their specs.
     pub stop_grace: Option<std::time::Duration>,
-    /// Whether the client has given its own restart policy to services whose files name none. The leader sets it.
-    pub has_default_restarts: bool,
     /// What this deploy of a Compose project starts and leaves alone; absent: it starts the services that have failed for good. It is
     /// not stored.
     pub starts: Option<Starts>,

@@ -19,7 +19,7 @@ const PROGRAM_MAX: usize = 64;
 checked_messages! {
     c: m::Cluster, w::Cluster {
         id, meta, task_history_limit, address_pools, subnet_prefix, data_path_port, security, level, later_lives, is_drill;
-        heartbeat: heartbeat_ns, problem_wait: problem_wait_ns
+        heartbeat: heartbeat_ns, problem_wait: problem_wait_ns, converted_at: converted_at_ms
     }
     write { ingress: (c.ingress != Default::default()).then(|| (&c.ingress).into()) }
     read { ingress: c.ingress.unwrap_or_default().try_into()? };

@@ -69,8 +69,7 @@ checked_messages! {
         namespace, reading, starts, services, networks, secrets, configs, external_networks, claim_sizes, external_secrets, external_configs, takes_routes,
         source, release, phase, changes_origin, starts_empty, opens_routes, real_paths, renews_volumes, facts;
         stop_grace: stop_grace_ns
-    }
-    read { has_default_restarts: false };
+    };
 }
 
 specs! {

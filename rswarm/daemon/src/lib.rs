@@ -284,7 +284,7 @@ async fn run_until_signal(args: Args, socket: PathBuf) -> Result<u8, DaemonError
     fs::set_permissions(&socket, fs::Permissions::from_mode(0o660))
         .map_err(problem("set the permissions of", &socket))?;
     // Tests set this variable to simulate an older or newer version.
-    let level = crash::number("RSWARM_LEVEL").map_or(Level::OURS, Level::new);
+    let level = Level::OURS;
     let manager = Manager::open(ManagerConfig {
         data_dir: data.clone(),
         hostname: hostname.clone(),

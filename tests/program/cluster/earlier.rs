@@ -227,7 +227,7 @@ impl<'a> Shop<'a> {
     }
 
     /// New tasks replace those of the earlier release, and have its secret and its rows.
-    pub(crate) fn is_renewed(self) -> Outcome {
+    pub(crate) fn check_renewal(self) -> Outcome {
         for service in ["shop_web", "shop_db"] {
             self.bed.ok(1, &format!("service update -q --force {service}"))?;
         }

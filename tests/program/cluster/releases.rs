@@ -112,7 +112,7 @@ fn upgrade_in(bed: &Bed, order: [Part; 3]) -> Outcome {
             has_level(bed, leader_among(bed, 1, &old)?.number, Level::PREVIOUS)
         })?;
     }
-    shop.is_renewed()
+    shop.check_renewal()
 }
 
 pub(crate) fn workers_first(bed: &Bed) -> Outcome {
@@ -198,7 +198,7 @@ pub(crate) fn both_releases_keep_the_rules(bed: &Bed) -> Outcome {
         prints(bed, 1, "exec blog.1 sh -c 'echo $CLIENT'", "old")?;
         install(bed, &[4], ours(), None)
     })?;
-    shop.is_renewed()
+    shop.check_renewal()
 }
 
 /// Nobody types a command, and the tasks of the absent manager keep serving.
@@ -215,7 +215,7 @@ pub(crate) fn conversion_without_a_manager(bed: &Bed) -> Outcome {
         equal("the leader has waited", took > WAIT_FOR_MANAGERS / 2, true)?;
         late_manager_needs_the_new_program(bed, bed.host(3))
     })?;
-    shop.is_renewed()
+    shop.check_renewal()
 }
 
 /// Waits until each manager has its folder for the way back, or until none has.
@@ -271,7 +271,7 @@ fn way_back_with(bed: &Bed, shop: Shop, key: Option<&str>, without_folder: Optio
     shop.serves_during(upgrade)?;
     bed.ok(1, "token rm pipeline")?;
     have_way_back(bed, false)?;
-    shop.is_renewed()
+    shop.check_renewal()
 }
 
 pub(crate) fn way_back(bed: &Bed) -> Outcome {
@@ -310,7 +310,7 @@ pub(crate) fn cold_way(bed: &Bed) -> Outcome {
     refused(bed, 1, "network create late", &["E_LEVEL"])?;
     manager.install(ours());
 
-    shop.is_renewed()?;
+    shop.check_renewal()?;
     for host in [manager, worker] {
         let has_volume = host.data().join("volumes/shop_data").exists();
         equal(&format!("a volume on {}", host.name), has_volume, false)?;

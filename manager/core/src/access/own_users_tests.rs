@@ -1,13 +1,13 @@
 //! No request, older client or unable node takes a user namespace away in silence.
 
+use model::NodeId;
 use model::access::Rights;
 use model::object::Object;
 use model::spec::Starts;
-use model::{Level, NodeId};
 
 use super::check_write_tests::{cluster, says, stack};
 use super::{PolicyChanges, confine_stack};
-use crate::admit::{self, older_client};
+use crate::admit;
 use crate::network::routes::service_named;
 use crate::orchestrate::tests::Sim;
 use crate::txn::{Action, Txn};
@@ -95,22 +95,6 @@ fn a_deploy_that_only_scales_replaces_no_task() {
         shop.services[0].task.container.tty = is_changed;
         confine_stack(&sim.state, &admin, &mut shop).unwrap();
         assert_eq!(shop.services[0].task.own_users, is_changed);
-    }
-}
-
-#[test]
-fn an_older_client_does_not_remove_the_namespace() {
-    let (mut sim, mut shop) = (cluster(), stack("shop"));
-    shop.services[0].task.own_users = true;
-    assert_eq!(sim.deploy_as("admin", &shop), "");
-    for (level, is_older) in [(7, true), (8, false)] {
-        let (client, mut sent) = (Some(Level::new(level)), stack("shop"));
-        assert_eq!(
-            older_client::complete_deploy(&sim.state, client, &mut sent).is_err(),
-            is_older
-        );
-        older_client::complete_update(&sim.state, client, "shop_web", &mut sent.services[0]).unwrap();
-        assert_eq!(sent.services[0].task.own_users, is_older);
     }
 }
 

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
+use model::NodeId;
 use model::access::Role;
 use model::policy::PolicySetting as S;
 use model::spec::{Autoscale, Hsts, ROUTE_HOST_LABEL, Route, RouteAuth, RouteTls, ServiceSpec, StackSpec};
-use model::{Level, NodeId};
 
 use super::check_write_tests::{pairs, stack};
-use crate::admit::{self, Steer, older_client};
+use crate::admit::{self, Steer};
 use crate::assignments::{self, Views};
 use crate::network::routes::service_named;
 use crate::orchestrate::tests::Sim;
@@ -294,22 +294,6 @@ fn a_token_uses_a_foreign_login_by_an_exception_and_never_defines_it_anew() {
     shop_gets(&mut sim, &own, "not available for a login");
     assert!(deploy(&mut sim, own.clone()).contains("use this definition"));
     shop_gets(&mut sim, &own, "");
-}
-
-#[test]
-fn older_clients_lose_no_login() {
-    let (mut sim, older) = (Sim::new(1), Level::new(5));
-    deploy(&mut sim, defining("blog", basic("blog_key")));
-    deploy(&mut sim, using("shop"));
-    for name in ["blog", "shop"] {
-        let whole = stored(&sim, &format!("{name}_web"));
-        let mut sent = whole.clone();
-        sent.logins.clear();
-        sent.routes.iter_mut().for_each(|route| route.auth = None);
-        older_client::complete_update(&sim.state, Some(older), &whole.name, &mut sent).unwrap();
-        assert_eq!(sent, whole);
-        assert!(older_client::complete_deploy(&sim.state, Some(older), &mut stack(name)).is_err());
-    }
 }
 
 #[test]

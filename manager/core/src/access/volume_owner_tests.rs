@@ -8,7 +8,7 @@ use model::{Level, NodeId};
 
 use super::Sight;
 use super::check_write_tests::{cluster, pairs, stack, volume};
-use crate::admit::{self, ClusterChanges};
+use crate::admit::{self};
 use crate::network::routes::service_named;
 use crate::nodes::descriptions::DescriptionChanges;
 use crate::orchestrate::tests::Sim;
@@ -59,11 +59,8 @@ fn store_without_owners(sim: &mut Sim) {
 }
 
 #[test]
-fn a_volume_belongs_to_the_stack_that_made_it_before_and_after_the_level_rises() {
+fn a_volume_belongs_to_the_stack_that_made_it_before_and_after_the_conversion() {
     let mut sim = Sim::new(2);
-    for node in [1, 2] {
-        sim.describes(node, |about| about.level = Level::OURS);
-    }
     let rows = [
         (
             "stats",
@@ -80,17 +77,13 @@ fn a_volume_belongs_to_the_stack_that_made_it_before_and_after_the_level_rises()
     }
     sim.run(10);
     store_without_owners(&mut sim);
-    for is_raised in [false, true] {
+    for is_converted in [false, true] {
         for (stack, _, name, owner) in &rows {
-            assert_eq!(recorded(&sim, name).as_deref(), is_raised.then_some(*owner));
+            assert_eq!(recorded(&sim, name).as_deref(), is_converted.then_some(*owner));
             assert_eq!(may_change(&sim, stack, name), *owner != "none", "{name}");
             assert_eq!(may_change(&sim, "shop", name), *stack == "shop", "{name}");
         }
-        let changes = ClusterChanges {
-            level: Some(Level::VOLUME_OWNERS),
-            ..ClusterChanges::default()
-        };
-        sim.admit(admit::update_cluster(&sim.state, None, &changes));
+        sim.convert_state();
     }
 }
 
@@ -160,9 +153,8 @@ fn only_its_owner_removes_a_volume_and_sees_the_removal() {
 }
 
 #[test]
-fn a_higher_level_gives_no_stack_an_unused_volume_that_another_one_may_have_made() {
+fn the_conversion_gives_no_stack_an_unused_volume_that_another_one_may_have_made() {
     let mut sim = Sim::new(1);
-    sim.describes(1, |about| about.level = Level::OURS);
     for name in ["shop_db_data", "shop_log_{{.Task.Slot}}"] {
         assert_eq!(sim.deploy_as("admin", &with("shop", volume(name))), "");
     }
@@ -177,11 +169,7 @@ fn a_higher_level_gives_no_stack_an_unused_volume_that_another_one_may_have_made
         sim.admit(admit::rehome_volume(&sim.state, name, Some("n1")));
     }
     store_without_owners(&mut sim);
-    let changes = ClusterChanges {
-        level: Some(Level::VOLUME_OWNERS),
-        ..ClusterChanges::default()
-    };
-    sim.admit(admit::update_cluster(&sim.state, None, &changes));
+    sim.convert_state();
     for (name, is_own) in rows {
         assert_eq!(may_change(&sim, "shop", name), is_own, "{name}");
     }

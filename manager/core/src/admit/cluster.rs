@@ -11,12 +11,12 @@ use model::object::{
     Object, Security,
 };
 use model::spec::{Family, Labels, NetworkSpec};
-use model::{ClusterId, Level, NetworkId, NodeId, Timestamp};
+use model::{ClusterId, NetworkId, NodeId, Timestamp};
 
 use super::balancer::{self, BalancerChanges};
-use super::{Admitted, Refusal, RefusalKind, floating, level, route};
+use super::{Admitted, Refusal, RefusalKind, floating, route};
+use crate::allocate;
 use crate::state::{Scratch, State};
-use crate::{allocate, upgrade};
 
 /// Address pool for networks without a requested subnet (Docker's default).
 const POOL_DEFAULT: &str = "10.0.0.0/8";
@@ -93,8 +93,6 @@ pub struct ClusterChanges {
     pub floating_address: Option<String>,
     /// New driver of the floating address; empty: none.
     pub floating_driver: Option<String>,
-    /// New level (format version) of the log and messages.
-    pub level: Option<Level>,
     /// New subnets of the load balancers in front of the nodes.
     pub trusted_proxies: Option<Vec<IpNet>>,
     /// Changes of the other settings for load balancers.
@@ -163,10 +161,6 @@ pub fn update_cluster(
                 kept.truncate(Security::FORMER_KEYS_MAX);
             }
         }
-        if let Some(level) = changes.level {
-            level::may_become(state, cluster.level, level)?;
-            cluster.level = level;
-        }
         if let Some(wait) = changes.problem_wait {
             cluster.problem_wait = Some(wait).filter(|wait| !wait.is_zero());
         }
@@ -232,12 +226,7 @@ pub(super) fn edit_cluster(
     let mut cluster = (**known).clone();
     edit(&mut cluster)?;
     let mut scratch = Scratch::new(state);
-    // Only the conversion changes the level.
-    let asked = std::mem::replace(&mut cluster.level, known.level);
     scratch.put(Object::Cluster(Arc::new(cluster)));
-    if asked > known.level {
-        upgrade::convert(&mut scratch);
-    }
     Ok(Admitted::new(scratch, vec![Key::Cluster]))
 }
 
@@ -327,6 +316,7 @@ pub fn init_cluster(
         later_lives: Vec::new(),
         problem_wait: None,
         is_drill: false,
+        converted_at: None,
     };
     let mut scratch = Scratch::new(state);
     scratch.put(Object::Node(Arc::new(Node {

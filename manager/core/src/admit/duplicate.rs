@@ -3,10 +3,11 @@
 //! A copy has the key and the certificate of its original, so only the life of the original tells it from a host that has
 //! restarted or moved. The host at the recorded address of the node counts as the original.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use model::NodeId;
-use model::object::{Node, NodeState};
+use model::object::{Node, NodeState, TunnelKey};
 use model::spec::OnDisconnect;
 
 use crate::state::State;
@@ -72,7 +73,7 @@ pub fn silence_is_proof(period: Duration) -> bool {
 }
 
 /// Whether a task with `stop_after` may still run at the recorded address of `node`.
-pub fn has_leases(state: &State, node: &Node) -> bool {
+fn has_leases(state: &State, node: &Node) -> bool {
     state.tasks_of_node(node.id).any(|task| {
         let rule = task.spec.on_disconnect;
         rule != OnDisconnect::Keep && !task.status.state.is_terminal() && !node.status.has_lost(rule)
@@ -132,6 +133,14 @@ pub fn refusal(node: NodeId, original: &str, copy: &str) -> String {
          node, run `rswarm swarm leave --force` on it, and join again. To replace the node with the copy, shut the node down, \
          remove the file identity/duplicate from the data folder of the copy, and restart its daemon"
     )
+}
+
+/// Whether the state may store the tunnel key of a node. Two nodes must never have the same key.
+pub fn may_say_key(state: &State, node: NodeId, key: &TunnelKey) -> bool {
+    let others = || state.nodes().filter(|n| n.id != node);
+    let has_key = |n: &Arc<Node>| n.description.tunnel_key.as_ref() == Some(key);
+    // After an election each node names its key again, and a search for each would grow with the square of their number.
+    state.node(node).is_some_and(has_key) || !others().any(has_key)
 }
 
 #[cfg(test)]

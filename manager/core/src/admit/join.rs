@@ -11,7 +11,7 @@ use model::spec::Labels;
 use model::{Level, NodeId, Timestamp};
 
 use super::cluster::edit_cluster;
-use super::{Admitted, Refusal, RefusalKind, floating, level, validate};
+use super::{Admitted, Refusal, RefusalKind, floating, validate};
 use crate::nodes::members;
 use crate::state::{Scratch, State};
 use crate::upgrade;
@@ -77,7 +77,7 @@ pub fn join(state: &State, request: &JoinRequest, now: Timestamp) -> Result<Admi
         return Ok(Admitted::new(scratch, vec![Key::Node(request.node)]));
     }
     let token = usable(&cluster.security, request.serial, now)?.clone();
-    level::knows(state.level(), &request.hostname, request.level)?;
+    upgrade::check_join(state.level(), &request.hostname, request.level)?;
     if !request.labels.is_empty() && !token.labels {
         return Err(Refusal::invalid(
             "E_ROLE_DENIED: this token does not allow labels: create one that does with \
@@ -277,7 +277,7 @@ pub struct Revival {
 pub fn revive(state: &State, request: &Revival, now: Timestamp) -> Result<Admitted, Refusal> {
     let mut scratch = Scratch::new(state);
     if !request.keep_nodes {
-        upgrade::convert_backup(&mut scratch);
+        upgrade::convert_backup(&mut scratch, now);
     }
     let Some(cluster) = scratch.cluster() else {
         return Err(Refusal::new(RefusalKind::NotFound, "there is no cluster"));
@@ -487,12 +487,13 @@ mod tests {
             address_pools: Vec::new(),
             subnet_prefix: 20,
             data_path_port: None,
-            level: Level::FIRST,
+            level: Level::default(),
             security,
             ingress: Default::default(),
             later_lives: Vec::new(),
             problem_wait: None,
             is_drill: false,
+            converted_at: None,
         };
         let managers = managers.iter().map(|(id, state)| {
             let mut n = node(*id, &format!("m{id}"));
@@ -513,7 +514,7 @@ mod tests {
             address: address.into(),
             labels: Labels::default(),
             availability: Availability::Active,
-            level: Level::FIRST,
+            level: Level::default(),
             heard: heard.iter().copied().map(NodeId).collect(),
         }
     }

@@ -114,9 +114,9 @@ pub(super) fn deploy_part(
             let old =
                 (state.named(Kind::Service, &spec.name)).and_then(|key| Service::of(state.object(key)?));
             let is_forced = is_forced
-                || old.as_ref().is_some_and(|old| {
-                    !stack.has_default_restarts && names_other_restart(&old.spec.task, &spec.task)
-                });
+                || old
+                    .as_ref()
+                    .is_some_and(|old| names_other_restart(&old.spec.task, &spec.task));
             change
                 .warnings
                 .extend(old.iter().flat_map(|old| lost_restart(&old.spec, spec)));

@@ -47,6 +47,12 @@ impl DescriptionChanges {
         self.short_disks.remove(&node);
     }
 
+    /// Returns the nodes that have reported their volumes, and whose reports are all in `state`.
+    pub fn nodes_with_stored_volumes(&mut self, state: &State) -> BTreeSet<NodeId> {
+        let unwritten = BTreeSet::from_iter(self.review(state).into_iter().map(|(id, _)| id));
+        (self.volumes.keys().copied().filter(|id| !unwritten.contains(id))).collect()
+    }
+
     /// Returns the nodes whose description must change, with the new description.
     pub fn review(&mut self, state: &State) -> Vec<(NodeId, NodeDescription)> {
         self.ports.retain(|id, _| state.node(*id).is_some());

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use model::Level;
 use model::object::{Availability, TaskStatus, UpdateState};
 use model::spec::DependencyCondition::{Completed, Healthy, Started};
 use model::spec::{
@@ -12,7 +11,7 @@ use model::spec::{
 use model::task_state::TaskState;
 
 use super::tests::{Sim, spec};
-use crate::admit::{Switch, deploy_stack, older_client, switch_services, switch_with_copies};
+use crate::admit::{Switch, deploy_stack, switch_services, switch_with_copies};
 use crate::txn::{Action, Txn};
 
 fn service(name: &str, image: &str) -> ServiceSpec {
@@ -167,25 +166,6 @@ fn only_a_written_restart_policy_replaces_a_container() {
         report(&mut sim, "web", crash);
         sim.run(15);
         assert!(sim.running().is_empty());
-    }
-}
-
-#[test]
-fn an_older_client_gives_the_default_restart_and_keeps_the_container() {
-    let (old, new) = (Level::new(6), Level::OURS);
-    let (plain, restarted) = (service("web", "v1"), web_with(RestartCondition::OnFailure));
-    for (client, stays) in [(old, true), (new, false)] {
-        let mut sim = project(std::slice::from_ref(&plain));
-        let (first, mut sent) = (sim.running()[0].id, stack(std::slice::from_ref(&restarted)));
-        let warnings = older_client::complete_deploy(&sim.state, Some(client), &mut sent).unwrap();
-        let made = deploy_stack(&sim.state, sent, true, sim.now, &mut sim.ids);
-        sim.admit(made);
-        sim.run(15);
-        assert_eq!(
-            (sim.running()[0].id == first, warnings.len() == 1),
-            (stays, stays)
-        );
-        assert_eq!(sim.running()[0].spec.restart, restarted.task.restart);
     }
 }
 

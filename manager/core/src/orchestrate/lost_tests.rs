@@ -339,21 +339,6 @@ fn no_path_replaces_a_started_task_that_must_not_repeat() {
 }
 
 #[test]
-fn the_level_of_leases_waits_for_a_node_with_a_stop_after_task() {
-    for (rule, is_connected, is_raised) in [
-        (LEASE, false, false),
-        (LEASE, true, true),
-        (OnDisconnect::Keep, false, true),
-    ] {
-        let (mut sim, _) = cluster(|spec| spec.task.on_disconnect = rule);
-        let check = |sim: &Sim| admit::level::check_sessions(&sim.state, Level::OURS, |_| is_connected);
-        assert!(check(&sim).is_ok(), "the cluster has the level already");
-        sim.write_at(Level::new(5));
-        assert_eq!(check(&sim).is_ok(), is_raised, "{rule:?}, {is_connected}");
-    }
-}
-
-#[test]
 fn a_new_address_waits_only_for_the_leases_of_its_node() {
     use admit::duplicate::{AddressAnswer, Claim, DaemonRun, judge, left_behind};
     let newcomer = DaemonRun {

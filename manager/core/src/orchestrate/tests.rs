@@ -134,6 +134,18 @@ impl Sim {
         self.state = State::from_objects(self.state.index(), self.state.objects().filter_map(stored));
     }
 
+    /// Converts the state, as the leader does. Its nodes run the new program.
+    pub(crate) fn convert_state(&mut self) {
+        for mut node in Vec::from_iter(self.state.nodes().cloned()) {
+            Arc::make_mut(&mut node).description.level = Level::OURS;
+            self.commit(Txn {
+                expect: Vec::new(),
+                actions: vec![Action::Put(Object::Node(node))],
+            });
+        }
+        self.commit(crate::upgrade::conversion(&self.state, self.now));
+    }
+
     /// Stores this level (format version) in the cluster object. No other object changes.
     pub(crate) fn write_at(&mut self, level: Level) {
         let mut cluster = (**self.state.cluster().expect("there")).clone();

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use model::object::{Availability, Node, NodeRole, NodeState, PortInUse, Service, Task};
-use model::spec::{TaskSpec, UpdateOrder};
+use model::spec::{ATTACHMENT_LABEL, TaskSpec, UpdateOrder};
 use model::task_state::DesiredState;
-use model::{NodeId, Timestamp};
+use model::{Level, NodeId, ServiceId, Timestamp};
 
 use super::affinity::Neighbours;
 use super::constraint::{self, Constraint, canonical};
@@ -31,6 +31,8 @@ pub enum ExclusionReason {
     Manager,
     /// The image of the task does not run on the platform of the node, or the node cannot give it its user namespace.
     Platform,
+    /// The node runs the previous release, and the spec of the task was written after the conversion.
+    OlderProgram,
     /// A host port of the task is in use on the node.
     HostPort,
     /// The service already has its maximum number of tasks on the node.
@@ -57,6 +59,8 @@ pub(super) struct Requirements {
     constraints: Option<Vec<Constraint>>,
     /// The service, if the policy may keep it off managers.
     confined: Option<Arc<Service>>,
+    /// The level that the program of the node must have; absent: any.
+    least_level: Option<Level>,
     neighbours: Neighbours,
     pub(super) volumes: VolumeNeeds,
     /// Whether only the free CPU and memory must be checked for each node. All other requirements are then equal for
@@ -91,6 +95,7 @@ impl Requirements {
                 .service(task.service)
                 .filter(|own| own.spec.is_confined)
                 .cloned(),
+            least_level: is_new_spec(state, task.service, &task.spec).then(|| state.level()),
             neighbours,
             volumes,
             is_size_alone,
@@ -104,6 +109,7 @@ impl Requirements {
         self.closed(node).is_some()
             || !self.constraints.as_ref().is_some_and(holds)
             || !runs_on(node, &task.spec)
+            || self.is_too_new_for(node)
             || cannot_encrypt(node, task)
             || !fits(NodeReservations::default(), node, task)
     }
@@ -151,6 +157,10 @@ impl Requirements {
         state.node(id).is_none_or(refuses)
     }
 
+    fn is_too_new_for(&self, node: &Node) -> bool {
+        Some(node.description.level) < self.least_level
+    }
+
     fn keeps_off(&self, state: &State, node: &Node) -> bool {
         let is_kept_off = |service: &Arc<Service>| is_kept_off(state, node, service);
         self.confined.as_ref().is_some_and(is_kept_off) && self.volumes.home() != Some(node.id)
@@ -193,6 +203,9 @@ pub(super) fn check_by(
     if !runs_on(node, &task.spec) {
         return Some(ExclusionReason::Platform);
     }
+    if asked.is_too_new_for(node) {
+        return Some(ExclusionReason::OlderProgram);
+    }
     if holds_port(state, node, task).is_some() || program_with_port(node, task).is_some() {
         return Some(ExclusionReason::HostPort);
     }
@@ -215,6 +228,27 @@ pub(super) fn check_by(
 /// Whether a node takes new tasks: it is ready, and neither paused nor drained.
 pub fn takes(node: &Node) -> bool {
     node.status.state == NodeState::Ready && node.spec.availability == Availability::Active
+}
+
+/// Whether a node still runs the release whose state was converted.
+pub(crate) fn runs_older_program(state: &State, node: &Node) -> bool {
+    (state.cluster()).is_some_and(|c| c.converted_at.is_some() && node.description.level < c.level)
+}
+
+/// Whether the stored service `id` did not have this spec before the conversion, so that a worker of the previous release must not
+/// get it. The spec that connects a single container to a network comes from its node, and is never new.
+pub(crate) fn is_new_spec(state: &State, id: ServiceId, spec: &TaskSpec) -> bool {
+    let Some(converted_at) = state.cluster().and_then(|cluster| cluster.converted_at) else {
+        return false;
+    };
+    let had_it = |service: &Arc<Service>| {
+        let present = (service.origin.as_ref().map(|origin| origin.at), &service.spec);
+        let earlier = (service.history.iter()).map(|revision| (Some(revision.origin.at), &revision.spec));
+        (std::iter::once(present).chain(earlier))
+            .any(|(at, own)| at <= Some(converted_at) && own.task.runs_like(spec))
+    };
+    !state.service(id).is_some_and(had_it)
+        && !(spec.containers()).any(|own| own.labels.contains_key(ATTACHMENT_LABEL))
 }
 
 fn cannot_encrypt(node: &Node, task: &Task) -> bool {

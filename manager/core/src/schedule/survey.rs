@@ -10,7 +10,7 @@ use model::{Bytes, NodeId};
 
 use super::constraint::all_hold;
 use crate::state::volumes::{
-    blank, is_bound, is_lost_unwritten, maker, of_task, owner, services_with, shared_by, uses, writes_to,
+    blank, is_bound, is_lost_unwritten, maker, owner, services_with, shared_by, uses, writes_to,
 };
 use crate::state::{Scratch, State};
 

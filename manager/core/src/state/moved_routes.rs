@@ -63,8 +63,8 @@ pub(crate) fn handovers(
         let taken = |route: &Route| {
             let found = earlier.get(&route.name()).cloned();
             let found = found.or_else(|| renamed_route(&earlier, now().flat_map(|s| &s.spec.routes), route));
-            let (was, way) =
-                found.or_else(|| wider_route(after, service, route, neighbours.get(&route.host)?))?;
+            let (was, way) = found
+                .or_else(|| wider_route((before, after), service, route, neighbours.get(&route.host)?))?;
             let uncovers = removed
                 .iter()
                 .any(|(old, to)| to.from == way.from && route.uncovers(old));
@@ -165,7 +165,7 @@ fn routes_of_hosts<'a>(
 
 /// The route that has answered the paths of a `new` one so far. The rules of one stack never apply to the tasks of another.
 fn wider_route(
-    after: &State,
+    (state, after): (&State, &State),
     taker: &Service,
     new: &Route,
     of_host: &[(&Service, Route)],

@@ -11,23 +11,31 @@ mod volumes;
 
 use std::sync::Arc;
 
-use model::Level;
 use model::object::{Cluster, Object};
+use model::{Level, Timestamp};
 
-use crate::state::Scratch;
+use crate::state::{Scratch, State};
+use crate::txn::Txn;
 
 /// The first level whose state has the volumes and their homes.
 const WITH_HOMES: Level = Level::new(5);
 /// The first level whose state has the hooks that an upgrade of a stack has passed.
 const WITH_PASSED_HOOKS: Level = Level::new(8);
 
-/// Brings the state to [`Level::OURS`]. A state of that level stays as it is.
-pub(crate) fn convert(scratch: &mut Scratch) {
+/// The transaction that brings the state to [`Level::OURS`] at the time `now`. It is empty for a state of that level.
+pub fn conversion(state: &State, now: Timestamp) -> Txn {
+    let mut scratch = Scratch::new(state);
+    convert(&mut scratch, now);
+    scratch.into_txn()
+}
+
+fn convert(scratch: &mut Scratch, now: Timestamp) {
     let Some(cluster) = scratch.cluster().filter(|own| own.level < Level::OURS).cloned() else {
         return;
     };
     scratch.put(Object::Cluster(Arc::new(Cluster {
         level: Level::OURS,
+        converted_at: Some(now),
         ..(*cluster).clone()
     })));
     if cluster.level < WITH_HOMES {
@@ -44,10 +52,10 @@ pub(crate) fn convert(scratch: &mut Scratch) {
     logins::bind_to_registries(scratch);
 }
 
-/// As [`convert`], for the state in a backup, whose nodes will never report their volumes.
-pub(crate) fn convert_backup(scratch: &mut Scratch) {
+/// As [`conversion`], for the state in a backup, whose nodes will never report their volumes.
+pub(crate) fn convert_backup(scratch: &mut Scratch, now: Timestamp) {
     let lacks_homes = scratch.level() < WITH_HOMES;
-    convert(scratch);
+    convert(scratch, now);
     if lacks_homes {
         volumes::await_unseen_files(scratch);
     }

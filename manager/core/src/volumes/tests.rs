@@ -8,7 +8,7 @@ use model::spec::{
 use model::task_state::{DesiredState, TaskState};
 use model::{Bytes, Level, NodeId};
 
-use crate::admit::{self, ClusterChanges};
+use crate::admit::{self};
 use crate::orchestrate::shortfall;
 use crate::orchestrate::tests::Sim;
 use crate::txn::{Action, Txn};
@@ -298,17 +298,9 @@ fn a_task_that_never_started_binds_its_volume_to_no_node() {
 }
 
 #[test]
-fn raising_the_level_gives_each_volume_the_node_of_its_user() {
-    let mut sim = Sim::new(0);
-    for id in 1..=3 {
-        let mut node = crate::orchestrate::tests::node(id, &format!("n{id}"));
-        node.description.level = Level::HOMES;
-        sim.commit(Txn {
-            expect: Vec::new(),
-            actions: vec![Action::Put(model::object::Object::Node(node.into()))],
-        });
-    }
-    sim.write_at(Level::FIRST_RELEASE);
+fn the_conversion_gives_each_volume_the_node_of_its_user() {
+    let mut sim = Sim::new(3);
+    sim.write_at(Level::new(4));
     sim.create(on(service("web", 1, &["data"]), "n2"));
     let mut backup = on(service("backup", 1, &["copy"]), "n1");
     backup.task.container.mounts[0].read_only = true;
@@ -339,12 +331,7 @@ fn raising_the_level_gives_each_volume_the_node_of_its_user() {
         }
         (!matches!(object, model::object::Object::Volume(_))).then_some(object)
     });
-    let changes = ClusterChanges {
-        level: Some(Level::HOMES),
-        ..ClusterChanges::default()
-    };
-    let raised = admit::update_cluster(&sim.state, None, &changes);
-    sim.admit(raised);
+    sim.convert_state();
     let data = sim.state.volume("data").unwrap();
     assert_eq!((data.home, data.role), (Some(NodeId(2)), VolumeRole::Adopt));
     assert_eq!(sim.live("web")[0].volumes[0].role, VolumeRole::Adopt);

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use manager_core::State;
 use manager_core::assignments::{self, IngressDiffs, Rounds, Views};
 use manager_core::network::challenge_acks::ChallengeAcks;
 use manager_core::network::confirmations::{ASK_AGAIN_AFTER, Confirmations};
 use manager_core::network::connection_drains::ConnectionDrains;
+use manager_core::{State, upgrade};
 use model::assignment::AssignmentSet;
 use model::{NodeId, Timestamp};
 use parking_lot::Mutex;
@@ -129,6 +129,13 @@ impl Assignments {
         wake: Arc<Notify>,
         send: NodeSender<AssignmentsMessage>,
     ) {
+        // Until then the node keeps its last assignments, as it does without a leader.
+        if upgrade::is_old(&self.log.read()) {
+            tokio::select! {
+                () = self.log.converted() => {}
+                () = send.closed() => return,
+            }
+        }
         self.challenges.lock().open(node);
         self.confirmations.lock().open(node);
         let mut sent = SentAssignments {
@@ -213,7 +220,7 @@ impl Assignments {
         sent.set = Some(plain);
         let tasks = std::mem::take(&mut diff.update.tasks);
         let (mut whole, mut specs) = (AssignmentsMessage::from(&diff), SharedSpecs::default());
-        (whole.tasks).extend(tasks.iter().map(|(_, task)| specs.write_task(task, || None)));
+        (whole.tasks).extend(tasks.values().map(|task| specs.write_task(task, || None)));
         let cut = self.lists.lock().of(&wanted);
         sent.lists.update(&cut, full, &mut whole);
         let (stream, is_news) = (
@@ -391,12 +398,12 @@ mod tests {
         let all = Arc::new(Assignments::new(log.clone(), sessions.clone()));
         let (mut senders, mut streams) = (Vec::new(), Vec::new());
         for node in (1..).map(NodeId).take(SENDING_MAX * 2) {
-            let mut messages = sessions.open(&log.read(), node, 0, HANG_LIMIT, None, None);
+            let mut messages = sessions.open(&log.read(), node, 0, HANG_LIMIT, None);
             let session = runtime.block_on(messages.next()).unwrap().unwrap().session;
             let (send, stream) = node_stream::queue::<AssignmentsMessage>(FRAMES_QUEUED);
-            let sender = all
-                .clone()
-                .send_changes(node, session, None, Arc::default(), send);
+            let sender =
+                all.clone()
+                    .send_changes(node, session, SentLists::new(Vec::new()), Arc::default(), send);
             senders.push(sender.boxed());
             streams.push(stream);
         }

@@ -81,15 +81,13 @@ impl ClusterInfo {
     }
 }
 
-/// Whether a node must register again: the node was removed, its build does not support the format level of the
-/// cluster, or the state can now store its tunnel key.
+/// Whether a node must register again: the node was removed, or the state can now store its tunnel key.
 pub(super) fn must_register_again(state: &State, node: NodeId, tunnel_key: Option<&TunnelKey>) -> bool {
     let Some(known) = state.node(node) else {
         return true;
     };
-    let lacks_key = known.description.tunnel_key.is_none()
-        && tunnel_key.is_some_and(|key| admit::level::may_say_key(state, node, key));
-    known.description.level < state.level() || lacks_key
+    known.description.tunnel_key.is_none()
+        && tunnel_key.is_some_and(|key| admit::duplicate::may_say_key(state, node, key))
 }
 
 /// A change of `heartbeat` alone causes no message: each joining node changes it, and agents learn it from the answers to

@@ -57,6 +57,11 @@ impl DescriptionReports {
         }
     }
 
+    /// Returns the nodes that have reported their volumes to this leader, if the state has the report.
+    pub(crate) fn nodes_with_stored_volumes(&self) -> BTreeSet<NodeId> {
+        self.reported.lock().nodes_with_stored_volumes(&self.log.read())
+    }
+
     /// Removes the reported changes of a node, because the node has just registered with a complete description.
     pub(super) fn forget(&self, node: NodeId) {
         self.reported.lock().forget(node);

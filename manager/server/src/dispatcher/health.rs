@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use manager_core::nodes::node_health::{HeartbeatMonitor, check_pause};
-use manager_core::{Action, Txn};
+use manager_core::{Action, Txn, upgrade};
 use model::Timestamp;
 use model::object::Key;
 use tokio::sync::watch;
@@ -91,6 +91,9 @@ async fn sleep(next: Option<Duration>) {
 async fn declare_down(sessions: &Sessions) -> Option<Duration> {
     let log = &sessions.log;
     let state = log.read();
+    if upgrade::is_old(&state) {
+        return Some(CHECK_EVERY);
+    }
     let configured = state.cluster()?.heartbeat;
     let silences = log.silences();
     let mute = (sessions.nodes().watch).mute(&silences, configured, sessions.uptime());

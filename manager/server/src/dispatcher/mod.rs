@@ -126,9 +126,16 @@ impl Dispatcher {
         tasks.spawn(dispatcher.node_use.clone().run());
         tasks.spawn(dispatcher.usage.clone().run());
         tasks.spawn(dispatcher.descriptions.clone().run());
-        tasks.spawn(dispatcher.task_usage.clone().run());
+        let autoscaling = dispatcher.task_usage.clone().run();
+        tasks.spawn(after_conversion(dispatcher.log.clone(), autoscaling));
         dispatcher
     }
+}
+
+/// Runs `work`, which decides about the cluster, but never on the state of an earlier release.
+pub(crate) async fn after_conversion(log: Arc<Log>, work: impl Future<Output = ()>) {
+    log.converted().await;
+    work.await;
 }
 
 /// Each time this manager becomes the leader, calls `begin` with the term, and then runs `lead` until this manager is

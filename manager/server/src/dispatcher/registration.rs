@@ -1,7 +1,7 @@
 //! Registration of a node with the leader.
 
 use manager_core::admit::duplicate::DaemonRun;
-use manager_core::{Action, admit};
+use manager_core::{Action, admit, upgrade};
 use model::NodeId;
 use model::object::{NodeDescription, NodeStatus};
 use model::spec::GenericResources;
@@ -39,7 +39,7 @@ impl Dispatcher {
         let state = self.log.read();
         let heartbeat = self.sessions.heartbeat_period()?;
         let known = state.node(node).cloned().ok_or_else(|| removed(node))?;
-        let knows = admit::level::knows(state.level(), &known.description.hostname, description.level);
+        let knows = upgrade::check_node(state.level(), &known.description.hostname, description.level);
         knows.map_err(|e| Status::failed_precondition(e.to_string()))?;
         if !description.generic.is_sound() {
             tracing::warn!(%node, "ignoring the generic resources of the node, because their description is not valid");
@@ -48,7 +48,7 @@ impl Dispatcher {
         // Heartbeats report the volumes.
         description.volumes.clone_from(&known.description.volumes);
         let tunnel_key = description.tunnel_key;
-        description.tunnel_key = tunnel_key.filter(|key| admit::level::may_say_key(&state, node, key));
+        description.tunnel_key = tunnel_key.filter(|key| admit::duplicate::may_say_key(&state, node, key));
         // A registration says nothing about the data plane of the node or the load of its tasks.
         let ready = NodeStatus {
             unreached: known.status.unreached.clone(),

@@ -5,6 +5,7 @@ pub(crate) mod acme;
 mod certificate_pem;
 pub(crate) mod certificates;
 pub(crate) mod control_loop;
+pub(crate) mod conversion_loop;
 pub(crate) mod deploy_loop;
 pub(crate) mod member_changes;
 pub(crate) mod notify_loop;

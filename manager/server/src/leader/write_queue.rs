@@ -10,7 +10,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use manager_core::{Action, Admitted, Answer, Entry, Refusal, RequestId, State, Txn};
+use arc_swap::ArcSwapOption;
+use manager_core::{Action, Admitted, Answer, Entry, Refusal, RequestId, State, Txn, upgrade};
 use model::Timestamp;
 use model::object::{Key, Object};
 use tokio::sync::{Mutex, MutexGuard, mpsc, oneshot, watch};
@@ -28,6 +29,9 @@ const BATCH_MAX: usize = 256;
 const QUEUE_MAX: usize = 1024;
 /// Longest wait for the plan of a global service.
 const PLAN_WAIT: Duration = Duration::from_secs(5);
+
+/// Longest wait of a request for the conversion of old state. It is shorter than the time limit of a forwarded call.
+const CONVERSION_WAIT: Duration = Duration::from_secs(10);
 
 /// Reason why a write request failed.
 #[derive(Debug, thiserror::Error)]
@@ -59,6 +63,8 @@ pub(crate) struct WriteQueue {
     planned: watch::Sender<Option<u64>>,
     turn: Arc<Mutex<()>>,
     queue: mpsc::Sender<QueuedRequest>,
+    /// Why this leader has not converted the state of an earlier release yet; absent: it has found no reason.
+    conversion_wait: Arc<ArcSwapOption<Refusal>>,
 }
 
 /// The control loop, as the queue sees it. Once it is dropped, no request waits for a plan.
@@ -89,6 +95,31 @@ impl WriteQueue {
             planned,
             turn,
             queue,
+            conversion_wait: Arc::default(),
+        }
+    }
+
+    /// Records why this leader has not converted old state yet.
+    pub(super) fn set_wait_for_conversion(&self, reason: Option<Refusal>) {
+        self.conversion_wait.store(reason.map(Arc::new));
+    }
+
+    /// Why this leader has not converted old state yet; `None` if it has, or if this manager does not lead.
+    pub(crate) fn wait_for_conversion(&self) -> Option<Refusal> {
+        let waits = self.log.role().borrow().leader && upgrade::is_old(&self.log.read());
+        waits.then(|| reason_in(&self.conversion_wait))
+    }
+
+    /// Waits at most [`CONVERSION_WAIT`] while this manager leads old state. Mostly it converts or hands over sooner.
+    pub(crate) async fn await_conversion(&self) {
+        if self.wait_for_conversion().is_none() {
+            return;
+        }
+        let mut role = self.log.role();
+        tokio::select! {
+            () = self.log.converted() => {}
+            _ = role.wait_for(|role| !role.leader) => {}
+            () = tokio::time::sleep(CONVERSION_WAIT) => {}
         }
     }
 
@@ -120,10 +151,17 @@ impl WriteQueue {
     pub(crate) async fn write_once(
         &self,
         request: Option<RequestId>,
-        decide: impl FnMut(&State, Timestamp, &mut RandomIds) -> Result<Admitted, Refusal> + Send + 'static,
+        mut decide: impl FnMut(&State, Timestamp, &mut RandomIds) -> Result<Admitted, Refusal> + Send + 'static,
     ) -> Decision {
         let stopped = || ProposeError::Stopped {
             why: "it is leaving the cluster or shutting down".into(),
+        };
+        self.await_conversion().await;
+        let conversion_wait = self.conversion_wait.clone();
+        let decide = move |state: &State, now, ids: &mut RandomIds| {
+            let admitted = decide(state, now, ids)?;
+            upgrade::check_write(state, &admitted.txn, || reason_in(&conversion_wait))?;
+            Ok(admitted)
         };
         let (answer, wait) = oneshot::channel();
         let waiting = QueuedRequest {
@@ -134,6 +172,16 @@ impl WriteQueue {
         self.queue.send(waiting).await.map_err(|_| stopped())?;
         wait.await.map_err(|_| ProposeError::Unknown)?
     }
+}
+
+fn reason_in(conversion_wait: &ArcSwapOption<Refusal>) -> Refusal {
+    let unknown = || {
+        Refusal::not_now(
+            "E_LEVEL: the leader has not converted the cluster's state yet: try again, or read its log"
+                .into(),
+        )
+    };
+    conversion_wait.load().as_deref().cloned().unwrap_or_else(unknown)
 }
 
 async fn run(

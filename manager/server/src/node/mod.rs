@@ -23,7 +23,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use arc_swap::ArcSwapOption;
-use manager_core::{State, admit};
+use futures::FutureExt;
+use manager_core::{State, upgrade};
 use model::object::NodeRole;
 use model::{Level, NodeId};
 use parking_lot::Mutex;
@@ -32,12 +33,12 @@ use tokio::sync::{broadcast, watch};
 use tokio::task::JoinSet;
 
 use crate::ca::{self, CaError};
-use crate::dispatcher::Dispatcher;
+use crate::dispatcher::{Dispatcher, after_conversion};
 use crate::leader::problem_loop::ProblemWatch;
 use crate::leader::write_queue::{WriteError, WriteQueue};
 use crate::leader::{
-    certificates, control_loop, deploy_loop, member_changes, notify_loop, sweep_loop, traffic_loop,
-    volume_loop,
+    certificates, control_loop, conversion_loop, deploy_loop, member_changes, notify_loop, sweep_loop,
+    traffic_loop, volume_loop,
 };
 use crate::membership::{Membership, NEEDS_UNLOCKING, NOT_IN_CLUSTER};
 use crate::raft::{
@@ -360,7 +361,7 @@ impl Manager {
 
     fn check_level(&self, written: Level) -> Result<(), ClusterError> {
         let config = self.config();
-        let known = admit::level::knows(written, &config.hostname, config.level);
+        let known = upgrade::check_join(written, &config.hostname, config.level);
         known.map_err(|refusal| ClusterError::TooOld(refusal.to_string()))
     }
 
@@ -579,24 +580,24 @@ impl Manager {
         let dispatcher = Dispatcher::new(log.clone(), self.shared.agent_is_starting.subscribe(), &mut tasks);
         let dispatcher = Arc::new(dispatcher);
         let problems = Arc::new(ProblemWatch::new(log.clone(), dispatcher.clone()));
-        tasks.spawn(problems.clone().run(writer.clone()));
-        tasks.spawn(control_loop::run(
-            writer.clone(),
-            dispatcher.sessions.clone(),
-            dispatcher.assignments.clone(),
-        ));
-        tasks.spawn(volume_loop::run(
-            writer.clone(),
-            dispatcher.sessions.clone(),
-            dispatcher.volumes.clone(),
-        ));
+        tasks.spawn(conversion_loop::run(writer.clone(), dispatcher.clone()));
         tasks.spawn(member_changes::run(writer.clone(), dispatcher.sessions.clone()));
-        tasks.spawn(traffic_loop::run(writer.clone(), dispatcher.traffic.clone()));
-        tasks.spawn(certificates::run(writer.clone(), dispatcher.assignments.clone()));
-        tasks.spawn(deploy_loop::run(writer.clone()));
-        tasks.spawn(sweep_loop::run(writer.clone(), dispatcher.volumes.clone()));
-        tasks.spawn(step_loop::run(self.clone(), writer.clone()));
-        tasks.spawn(notify_loop::run(writer.clone()));
+        let (sessions, volumes) = (&dispatcher.sessions, &dispatcher.volumes);
+        let governing = [
+            problems.clone().run(writer.clone()).boxed(),
+            control_loop::run(writer.clone(), sessions.clone(), dispatcher.assignments.clone()).boxed(),
+            volume_loop::run(writer.clone(), sessions.clone(), volumes.clone()).boxed(),
+            traffic_loop::run(writer.clone(), dispatcher.traffic.clone()).boxed(),
+            certificates::run(writer.clone(), dispatcher.assignments.clone()).boxed(),
+            deploy_loop::run(writer.clone()).boxed(),
+            sweep_loop::run(writer.clone(), volumes.clone()).boxed(),
+            step_loop::run(self.clone(), writer.clone()).boxed(),
+            notify_loop::run(writer.clone()).boxed(),
+        ];
+        for work in governing {
+            tasks.spawn(after_conversion(log.clone(), work));
+        }
+        tasks.spawn(log.clone().expire_way_back());
         tasks.spawn(log.clone().watch_leaders());
         tasks.spawn(log.clone().keep_connections());
         tasks.spawn(log.clone().watch_calendar());

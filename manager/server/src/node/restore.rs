@@ -16,7 +16,7 @@ use super::init::CreatedCluster;
 use super::{ClusterError, Manager, log_folder};
 use crate::ca;
 use crate::clock::wall_clock;
-use crate::leader::write_queue::WriteQueue;
+use crate::leader::write_queue::WriteError;
 use crate::membership::Membership;
 use crate::raft::{BackupError, BackupRestore, KeyRing, KeyRingState, Log, UnlockKey};
 use crate::random::{RandomIds, new_raft_id};
@@ -167,14 +167,16 @@ impl Manager {
         let keys = KeyRing::create(dir, None)?;
         let place = (revival.node, revival.description.address.as_str());
         let log = Log::start_from(dir, raft_id, self.shared.connections.clone(), keys, place, state).await?;
-        let (log, revival) = (Arc::new(log), revival.clone());
-        let decide = move |state: &State, now, _: &mut RandomIds| admit::revive(state, &revival, now);
-        let written = WriteQueue::new(log.clone()).write(decide).await;
+        // The queue of writes would refuse this on old state.
+        let written = match admit::revive(&log.read(), revival, log.now()) {
+            Ok(admitted) => log.propose(admitted.txn).await.map_err(WriteError::Log),
+            Err(refusal) => Err(refusal.into()),
+        };
         if let Err(error) = written {
             log.close().await;
             return Err(error.into());
         }
-        Ok(log)
+        Ok(Arc::new(log))
     }
 
     fn created(

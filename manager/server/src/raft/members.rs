@@ -201,6 +201,7 @@ impl Log {
             },
             behind: self.behind(),
             run: self.connections.keychain().run(),
+            level: proto::release::level().number(),
         })
     }
 

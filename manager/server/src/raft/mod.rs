@@ -55,7 +55,7 @@ pub(crate) use storage::log_store::EXIT_IO_ERROR;
 use storage::log_store::{LogStore, exit_on_fatal, report_fatal};
 use storage::state_machine::{PublishedState, StateMachine};
 use storage::synced_mark::SyncedMark;
-use storage::{codec, identity, level, segment};
+use storage::{codec, identity, level, segment, way_back};
 use transport::RaftPeers;
 use transport::connections::{SHORT_ANSWER_LIMIT, member};
 use types::{EntryOutcome, LogId, Proposal, TypeConfig};
@@ -82,6 +82,8 @@ pub(crate) use transport::connections::{EPOCH, MESSAGE_MAX, NodeConnections, ROU
 /// Maximum size of a transaction in bytes. A stack with all its secrets and configs fits, and a frame of the Raft log
 /// has space for two transactions.
 const TXN_MAX: usize = 31 * 1024 * 1024;
+/// Interval at which a manager checks the age of the state from before the conversion.
+const WAY_BACK_LOOK: Duration = Duration::from_secs(3600);
 /// Time limit for [`Log::compact`].
 const COMPACT_LIMIT: Duration = Duration::from_secs(30);
 /// Interval at which a waiting proposal checks whether a quorum of the managers still answers.
@@ -383,6 +385,14 @@ impl Log {
             log.disk(),
         ));
         Ok(log)
+    }
+
+    /// Removes the state from before the conversion when its time is over. Never returns.
+    pub(crate) async fn expire_way_back(self: Arc<Self>) {
+        loop {
+            way_back::expire(&self.dir);
+            tokio::time::sleep(WAY_BACK_LOOK).await;
+        }
     }
 
     /// Whether the log has stopped because a write to its disk has failed.

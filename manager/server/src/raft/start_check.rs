@@ -12,7 +12,7 @@ use proto::raft as w;
 
 use super::storage::state_machine::StateMachine;
 use super::transport::connections::{NodeConnections, parse_member};
-use super::types::{TypeConfig, Vote};
+use super::types::{NOBODY, TypeConfig, Vote};
 use super::vote_guard::VoteGuard;
 
 /// Time for which a starting manager takes no part in Raft while another voter has not answered. It is shorter than the time
@@ -24,8 +24,6 @@ const ASK_PAUSE: (Duration, Duration) = (Duration::from_millis(100), Duration::f
 const VOTE_PAUSE: Duration = Duration::from_millis(10);
 /// Time for which a manager looks for its original. Later the leader refuses the agent of a copy.
 const ORIGINAL_LIMIT: Duration = Duration::from_secs(30);
-/// A Raft ID that no manager has.
-const NOBODY: u64 = u64::MAX;
 
 /// The questions of one start of a manager.
 pub(super) struct StartCheck {

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use manager_core::admit::{self, ClusterChanges, Revival};
+use manager_core::admit::{self, Revival};
 use manager_core::nodes::node_health::UnregisteredNodes;
 use manager_core::state::volumes::of_task;
 use manager_core::{Action, Dirty, Entry, State, Txn};
@@ -76,11 +76,7 @@ fn upgrade_of_nodes(state: &State) -> Txn {
 }
 
 fn conversion(state: &State) -> Txn {
-    let changes = ClusterChanges {
-        level: Some(Level::OURS),
-        ..ClusterChanges::default()
-    };
-    admit::update_cluster(state, None, &changes).unwrap().txn
+    manager_core::upgrade::conversion(state, state.time())
 }
 
 /// Applies a transaction at the time of the fixture, so that no result depends on the day of the test.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use manager_core::State;
+use manager_core::{State, upgrade};
 use model::object::Object;
 use tokio::sync::broadcast;
 
@@ -20,6 +20,16 @@ impl Log {
     /// Returns a subscription to all changes after the newest cluster state.
     pub(crate) fn subscribe(&self) -> Subscription {
         self.read_and_subscribe().1
+    }
+
+    /// Waits until this manager has the state of a cluster, and that state is not of an earlier release.
+    pub(crate) async fn converted(&self) {
+        let mut subscription = self.subscribe();
+        let is_converted = |state: &State| state.cluster().is_some() && !upgrade::is_old(state);
+        while !is_converted(&self.read()) {
+            // The log has the sender, so the subscription does not end.
+            subscription.next().await;
+        }
     }
 
     /// Returns the newest cluster state, and a subscription to all changes after it.

@@ -14,6 +14,9 @@ openraft::declare_raft_types!(
         LeaderId = openraft::impls::leader_id_std::LeaderId<u64, u64>,
 );
 
+/// A Raft ID that no manager has.
+pub(crate) const NOBODY: u64 = u64::MAX;
+
 type Clid = CommittedLeaderIdOf<TypeConfig>;
 pub(crate) type LogId = LogIdOf<TypeConfig>;
 pub(crate) type Vote = VoteOf<TypeConfig>;

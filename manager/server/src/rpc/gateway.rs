@@ -209,7 +209,6 @@ impl Gateway {
         mut request: Request,
         inner: impl Handlers,
     ) -> Result<Response, Status> {
-        self.check_level(rpc, request.headers()).await?;
         if rpc.answered_by != AnsweredBy::Leader {
             request.headers_mut().remove(REQUEST);
         }

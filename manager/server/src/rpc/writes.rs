@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use manager_core::access::{self, ImageQuestion, Sight, transients};
-use manager_core::{Action, Admitted, Kind, Refusal, RefusalKind, RequestId, State, admit, audit};
+use manager_core::{Action, Admitted, Kind, Refusal, RefusalKind, RequestId, State, admit, audit, upgrade};
 use model::access::{Rights, Role};
 use model::audit::{Actor, AuditedObject};
 use model::object::{Key, Object};
@@ -49,8 +49,8 @@ pub(crate) struct RequestOrigin {
     pub(crate) rights: Rights,
     /// HTTP/2 path of the gRPC method.
     pub(crate) path: &'static str,
-    /// The highest level that the client knows; absent: it does not say.
-    pub(crate) client_level: Option<Level>,
+    /// The level of the client's program, or the lowest one if it names none; absent: the leader itself makes the change.
+    client_level: Option<Level>,
     /// The least role for the method; absent: the method may change only records about access.
     needs: Option<Role>,
     id: Option<RequestId>,
@@ -80,7 +80,11 @@ impl RequestOrigin {
             id: request_id(request),
             docker_deploy: (request.metadata().get(status::DOCKER_DEPLOY))
                 .and_then(|text| text.to_str().ok()?.parse().ok()),
-            client_level: level.and_then(|text| text.to_str().ok()?.parse().ok().map(Level::new)),
+            client_level: Some(Level::new(
+                level
+                    .and_then(|text| text.to_str().ok()?.parse().ok())
+                    .unwrap_or(0),
+            )),
             ..request.extensions().get().cloned().unwrap_or_default()
         }
     }
@@ -255,6 +259,10 @@ impl Manager {
         origin: Arc<RequestOrigin>,
         decide: Decision,
     ) -> Result<Result<(Admitted, u64), Refusal>, Status> {
+        // An older client may log in, because it needs that to read.
+        if let Some(Err(refusal)) = origin.needs.and(origin.client_level).map(upgrade::check_client) {
+            return Ok(Err(refusal));
+        }
         let write = Arc::new(Mutex::new(UserWrite {
             decide,
             confirmed: BTreeSet::new(),

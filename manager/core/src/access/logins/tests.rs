@@ -142,7 +142,7 @@ fn a_provider_needs_a_name_and_a_safe_url() {
 
 #[test]
 fn new_settings_of_a_provider_cannot_give_its_bindings_to_others() {
-    let mut sim = cluster();
+    let sim = cluster();
     type Row = (fn(&mut IdProvider), &'static str);
     let rows: [Row; 7] = [
         (|p| p.client_secret.0 = "new".into(), ""),

@@ -241,18 +241,7 @@ fn a_hook_that_failed_at_level_7_holds_no_old_workload_after_the_raise() {
         Some(object)
     });
     assert!(!holds(&sim.state, &on("shop_first")));
-    let mut scratch = crate::state::Scratch::new(&sim.state);
-    for node in sim.state.nodes() {
-        let mut node = (**node).clone();
-        node.description.level = model::Level::OURS;
-        scratch.put(Object::Node(node.into()));
-    }
-    sim.admit(Ok(Admitted::new(scratch, Vec::new())));
-    let raise = admit::ClusterChanges {
-        level: Some(model::Level::OURS),
-        ..admit::ClusterChanges::default()
-    };
-    sim.admit(admit::update_cluster(&sim.state, None, &raise));
+    sim.convert_state();
     assert!(holds(&sim.state, &on("shop_first")) && holds(&sim.state, &on("shop_second")));
 }
 

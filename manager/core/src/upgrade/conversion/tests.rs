@@ -71,7 +71,7 @@ impl Sim {
         self.state = State::from_snapshot(self.state.index(), self.now, objects);
         self.write_at(Level::new(level));
         let mut scratch = Scratch::new(&self.state);
-        convert(&mut scratch);
+        convert(&mut scratch, self.now);
         self.commit(scratch.into_txn());
         assert_eq!(self.state.level(), Level::OURS);
     }

@@ -9,7 +9,7 @@ use model::fields::{EncodedSize, SPEC_BYTES_MAX};
 use model::object::{Config, Meta, Network, NodeDescription, NodeStatus, Secret, Service, TaskStatus};
 use model::spec::*;
 use model::task_state::{DesiredState, TaskState};
-use model::{ConfigId, NetworkId, NodeId, SecretId, ServiceId, check};
+use model::{ConfigId, Level, NetworkId, NodeId, SecretId, ServiceId, check};
 
 use super::*;
 use crate::raft::TXN_MAX;
@@ -251,6 +251,7 @@ fn a_new_task_keeps_the_spec_that_another_loses_in_the_same_entry() {
 
 #[test]
 fn a_record_that_is_larger_than_any_limit_of_today_is_read() {
+    const OLD_RECORD_MAX: usize = 16 << 20;
     let mut spec = web(0);
     spec.task.container.user = "x".repeat(OLD_RECORD_MAX);
     let service = Service::new(ServiceId(1), Meta::default(), spec);

@@ -18,14 +18,14 @@ fn text_of(level: Level) -> String {
     format!("level {level} {crc:08x}\n")
 }
 
-/// Reads the format level of the Raft log in `dir`. If there is no file, the level is [`Level::FIRST`].
+/// Reads the format level of the Raft log in `dir`. If there is no file, it is the lowest level.
 ///
 /// # Errors
 /// [`LogError::Corrupt`] when the file exists and is damaged.
 pub(crate) fn read(dir: &Path) -> Result<Level, LogError> {
     let path = path_in(dir);
     let text = match std::fs::read(&path) {
-        Err(e) if e.kind() == std::io::ErrorKind::NotFound => return Ok(Level::FIRST),
+        Err(e) if e.kind() == std::io::ErrorKind::NotFound => return Ok(Level::default()),
         read => read.map_err(io_error("read", &path))?,
     };
     let text = String::from_utf8_lossy(&text);
@@ -36,6 +36,11 @@ pub(crate) fn read(dir: &Path) -> Result<Level, LogError> {
         offset: 0,
         why: "it does not contain the format level of the log with the right checksum".into(),
     })
+}
+
+/// Writes the format level of the Raft log in `dir`.
+pub(super) fn write(dir: &Path, level: Level) -> Result<(), LogError> {
+    replace_file(&path_in(dir), text_of(level).as_bytes())
 }
 
 /// Keeps the file with the format level up to date while the log is open.
@@ -54,14 +59,19 @@ impl LevelFile {
         })
     }
 
+    /// Whether the file does not have the level of `state` yet. An entry that is applied again after a restart finds it written.
+    pub(crate) fn is_behind(&self, state: &State) -> bool {
+        self.level < state.level()
+    }
+
     /// Writes the file when the format level of the cluster state has changed. If this fails, for example because the
     /// disk is full, the next log entry tries again. This build can read the log in either case.
     pub(crate) fn follow(&mut self, state: &State) {
-        let level = state.level();
-        if level <= self.level {
+        if !self.is_behind(state) {
             return;
         }
-        match replace_file(&path_in(&self.dir), text_of(level).as_bytes()) {
+        let level = state.level();
+        match write(&self.dir, level) {
             Ok(()) => self.level = level,
             Err(error) => tracing::warn!(
                 "cannot write the file with the format level of the raft log, and will try again: {error}"
@@ -77,7 +87,7 @@ mod tests {
     #[test]
     fn a_level_is_read_back_and_every_changed_bit_of_it_is_refused() {
         let dir = tempfile::tempdir().unwrap();
-        assert_eq!(read(dir.path()).unwrap(), Level::FIRST, "there is no file");
+        assert_eq!(read(dir.path()).unwrap(), Level::default(), "there is no file");
         let path = path_in(dir.path());
         replace_file(&path, text_of(Level::new(12)).as_bytes()).unwrap();
         assert_eq!(read(dir.path()).unwrap(), Level::new(12));

@@ -22,6 +22,7 @@ pub(crate) mod identity;
 pub(crate) mod key_ring;
 mod keys_in_use;
 pub(crate) mod level;
+pub(crate) mod way_back;
 
 // Disk and clock.
 pub(crate) mod disk_state;

@@ -7,7 +7,7 @@ use std::sync::{Arc, Weak};
 use arc_swap::ArcSwap;
 use futures::{Stream, TryStreamExt};
 use manager_core::volumes::replication::LeadershipEnd;
-use manager_core::{Changes, Entry, State};
+use manager_core::{Changes, Entry, State, upgrade};
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 use parking_lot::Mutex;
@@ -17,10 +17,10 @@ use super::codec;
 use super::disk_state::RETRY_WHEN_FULL;
 use super::error::{LogError, io_error};
 use super::key_ring::KeyRing;
-use super::level;
 use super::log_clock::SystemLogClock;
 use super::record::SnapshotHeader;
 use super::snapshot::{self, Snapshot, SnapshotFile};
+use super::{identity, level, way_back};
 use crate::audit::AuditLog;
 use crate::raft::types::{EntryOutcome, LogId, SnapshotMeta, StoredMembership, TypeConfig};
 
@@ -74,6 +74,8 @@ pub(crate) struct StateMachine {
     dir: PathBuf,
     keys: KeyRing,
     level: level::LevelFile,
+    /// Whether the folder with the state from before the conversion may exist.
+    has_way_back: bool,
     installed: Arc<InstalledSnapshot>,
     state: State,
     applied: Option<LogId>,
@@ -127,6 +129,7 @@ impl StateMachine {
                 dir: dir.to_path_buf(),
                 keys: keys.clone(),
                 level,
+                has_way_back: way_back::exists(dir),
                 installed: Arc::new(Mutex::new(applied)),
                 state,
                 applied,
@@ -154,15 +157,35 @@ impl StateMachine {
         })
     }
 
-    fn apply_one(&mut self, index: u64, bytes: &[u8]) -> io::Result<EntryOutcome> {
+    async fn apply_one(&mut self, id: LogId, bytes: &[u8]) -> io::Result<EntryOutcome> {
+        let index = id.index;
         let (now, txn) = codec::decode_txn(bytes, &self.state).map_err(|why| {
             io::Error::other(format!("entry {index} of the raft log is not readable: {why}"))
         })?;
         self.published.clock.applied(now);
         let entry = Entry { index, now, txn };
+        let old = upgrade::is_old(&self.state).then(|| self.state.clone());
         let result = self.state.apply(&entry);
-        if result.is_ok() {
+        if let Ok(changes) = &result {
             self.published.audit.applied(index, &entry.txn);
+            let ends_way_back = || (changes.items.iter()).any(|change| upgrade::ends_way_back(change, now));
+            match old {
+                Some(old) if !upgrade::is_old(&self.state) && self.level.is_behind(&self.state) => {
+                    // A restore converts too, and nothing leads back behind it.
+                    let epoch = |state: &State| state.cluster().map(|c| c.security.epoch);
+                    if epoch(&old) == epoch(&self.state) {
+                        self.keep_way_back(old, id).await;
+                    }
+                }
+                None if self.has_way_back && ends_way_back() => {
+                    way_back::end(
+                        &self.dir,
+                        "access was revoked, a key has changed, or a volume has moved",
+                    );
+                    self.has_way_back = false;
+                }
+                Some(_) | None => {}
+            }
         }
         self.level.follow(&self.state);
         // The state is published before the proposer gets its answer, so the proposer can read its own write.
@@ -176,6 +199,43 @@ impl StateMachine {
             }
             Err(stale) => EntryOutcome::Stale(stale),
         })
+    }
+
+    /// Keeps `old`, the state before the entry `conversion`. A failure does not stop the log.
+    async fn keep_way_back(&mut self, old: State, conversion: LogId) {
+        // A manager that has joined later applies the entry too.
+        let is_member = |id| self.membership.membership().get_node(&id).is_some();
+        if !identity::read(&self.dir).is_ok_and(is_member) {
+            return;
+        }
+        let header = header_of(&old, self.applied, &self.membership);
+        let term = conversion.committed_leader_id().term;
+        match way_back::keep(&self.dir, header, old, term).await {
+            Ok(path) => {
+                self.has_way_back = true;
+                tracing::info!(
+                    "converted the cluster's state; the earlier one is in {}",
+                    path.display()
+                );
+            }
+            Err(error) => tracing::warn!(
+                "converted the cluster's state, but this manager cannot keep the earlier one: {}",
+                causes::chain(&error)
+            ),
+        }
+    }
+}
+
+/// The header of a snapshot of `state`, whose last entry is `applied`.
+fn header_of(state: &State, applied: Option<LogId>, membership: &StoredMembership) -> SnapshotHeader {
+    SnapshotHeader {
+        last: applied.map(Into::into),
+        membership_id: membership.log_id().map(Into::into),
+        membership: Some(membership.membership().into()),
+        index: state.index(),
+        time: state.time().0,
+        objects: codec::count(state),
+        answers: state.answers().count() as u64,
     }
 }
 
@@ -201,7 +261,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             *self.published.handover.lock() = handover;
             let outcome = match &entry.payload {
                 EntryPayload::Blank => EntryOutcome::Applied,
-                EntryPayload::Normal(proposal) => self.apply_one(entry.log_id.index, &proposal.0)?,
+                EntryPayload::Normal(proposal) => self.apply_one(entry.log_id, &proposal.0).await?,
                 EntryPayload::Membership(membership) => {
                     self.membership = StoredMembership::new(Some(entry.log_id), membership.clone());
                     EntryOutcome::Applied
@@ -243,6 +303,10 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                 return Err(io::Error::other("the snapshot is not the one that was announced"));
             }
             let mut installed = installed.lock();
+            way_back::end(
+                &dir,
+                "this manager has missed changes, which may have revoked access",
+            );
             level.follow(&state);
             if manager_core::state::replay::has_audit_log(&state) && next <= state.index() {
                 audit.skip(next, state.index());
@@ -302,15 +366,7 @@ pub(crate) struct StateSnapshotBuilder {
 
 impl StateSnapshotBuilder {
     fn write(&self) -> impl FnOnce() -> Result<SnapshotFile, LogError> + Send + use<> {
-        let header = SnapshotHeader {
-            last: self.applied.map(Into::into),
-            membership_id: self.membership.log_id().map(Into::into),
-            membership: Some(self.membership.membership().into()),
-            index: self.state.index(),
-            time: self.state.time().0,
-            objects: codec::count(&self.state),
-            answers: self.state.answers().count() as u64,
-        };
+        let header = header_of(&self.state, self.applied, &self.membership);
         let (dir, keys, state) = (self.dir.clone(), self.keys.clone(), self.state.clone());
         let (installed, applied, audit) = (self.installed.clone(), self.applied, self.audit.clone());
         move || {

@@ -4,11 +4,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use manager_core::State;
 use manager_core::admit::{self, ClusterChanges, ClusterRequest, TokenRequest};
+use manager_core::{State, upgrade};
+use model::NodeId;
 use model::audit::AuditedObject;
 use model::object::{Cluster, NodeRole};
-use model::{Level, NodeId};
 use proto::control as wire;
 use proto::types;
 use tokio::sync::mpsc;
@@ -19,6 +19,8 @@ use super::{ControlRpc, RpcResult};
 use crate::ca;
 use crate::clock::wall_clock;
 use crate::dispatcher::ResponseStream;
+use crate::leader::conversion_loop;
+use crate::leader::write_queue::WriteError;
 use crate::membership::Membership;
 use crate::node::address::{foreign_address_warning, listen_address, new_cluster_warning};
 use crate::node::init::{CreatedCluster, InitOptions};
@@ -182,7 +184,12 @@ impl ControlRpc {
         info.ingress = state.cluster().map(|cluster| (&cluster.ingress).into());
         info.warnings
             .extend(state.is_drill().then(|| Cluster::DRILL_ADVICE.to_owned()));
-        info.warnings.extend(admit::level::advice(&state));
+        let waiting = cluster.writer.wait_for_conversion();
+        (info.warnings).extend(
+            waiting
+                .map(|reason| reason.to_string())
+                .or_else(|| upgrade::advice(&state)),
+        );
         info.warnings.extend(admit::network_advice(&state));
         info.warnings.extend(manager_core::access::follow::advice(&state));
         info.warnings
@@ -324,15 +331,13 @@ impl ControlRpc {
             }
             _ => None,
         };
-        let level = request.level;
-        let mut changes = ClusterChanges {
+        let changes = ClusterChanges {
             task_history_limit: request.task_history_limit,
             heartbeat: request.heartbeat_ns.map(Duration::from_nanos),
             certificate_expiry: request.certificate_expiry_ns.map(Duration::from_nanos),
             floating_address: request.floating_address,
             floating_driver: request.floating_driver,
             unlock_key,
-            level: None,
             balancer: request.balancer.map(balancer_changes).transpose()?,
             trusted_proxies: (request.trusted_proxies.map(|list| subnets(&list.items))).transpose()?,
             ingress_constraints: request.ingress_constraints.map(|list| list.items),
@@ -346,13 +351,14 @@ impl ControlRpc {
         }
         let changes_lock = asks_for_key || (locked && changes.unlock_key.is_some());
         let expected = super::expected(request.version);
-        let sessions = self.manager.require_cluster()?.dispatcher.sessions.clone();
+        let cluster = self.manager.require_cluster()?;
+        if let Some(level) = request.level {
+            upgrade::check_wanted(level).map_err(WriteError::Refused)?;
+            conversion_loop::convert_now(&cluster.writer, &cluster.dispatcher).await?;
+        }
+        let sessions = cluster.dispatcher.sessions.clone();
         let (admit::Admitted { mut warnings, .. }, version) = self
             .write(id, move |state, now, _| {
-                changes.level = level.map(|level| match level {
-                    0 => admit::level::newest(state),
-                    level => Level::new(level),
-                });
                 let mut admitted = admit::update_cluster(state, expected, &changes)?;
                 // The deadlines are those of the backup, which lacks the later deploys.
                 for own in state
@@ -366,9 +372,6 @@ impl ControlRpc {
                         sessions.connected(node).is_some()
                     });
                     admitted.warnings.extend(warning);
-                }
-                if let Some(level) = changes.level {
-                    admit::level::check_sessions(state, level, |node| sessions.connected(node).is_some())?;
                 }
                 Ok(admitted)
             })

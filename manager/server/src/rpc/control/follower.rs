@@ -12,7 +12,6 @@ use std::net::Ipv4Addr;
 
 use manager_core::access::{Sight, follow};
 use manager_core::{Change, Kind, Refusal, State, admit};
-use model::Level;
 use model::access::Rights;
 use model::object::{AccessEntry, FOLLOW_IMAGE_LABEL, Follow, FollowReport, Object};
 use model::problem::LoginRenewal;
@@ -254,9 +253,7 @@ impl Follower {
             self.0.audit_ready()?;
         }
         let rpc = authz::rpc(path).expect("the callers name rpcs of the table");
-        let mut origin = RequestOrigin::new(seen.owner.clone(), rights, rpc).naming(kind, [&seen.name]);
-        origin.client_level = Some(Level::OURS);
-        Ok(origin)
+        Ok(RequestOrigin::new(seen.owner.clone(), rights, rpc).naming(kind, [&seen.name]))
     }
 
     /// Deploys a commit in place of the rpc `DeployStack`, and marks it as deployed in the same log entry. It applies `take_over`.

@@ -264,7 +264,7 @@ impl Control for ControlRpc {
         let pinning = self.pinning_of(&spec, request.no_resolve_image)?;
         let renewed = self.with_image(&spec, &request.image_for_new_tasks)?;
         let may_promote = matches!(&spec, ObjectSpec::Node(node) if node.role == NodeRole::Manager);
-        let (kind, rights, client) = (spec.heading().0, id.rights.clone(), id.client_level);
+        let (kind, rights) = (spec.heading().0, id.rights.clone());
         let read_by_docker = id.docker_deploy.and(version);
         let id = id.naming(kind, [&reference]);
         let decide = move |state: &State, now, _: &mut RandomIds| {
@@ -293,12 +293,11 @@ impl Control for ControlRpc {
                                   pinning: Option<&admit::Pinning>|
                      -> Result<Admitted, Refusal> {
                         let mut spec = spec.clone();
-                        let kept = admit::older_client::complete_update(state, client, reference, &mut spec)?;
                         let warning = pinning.and_then(|p| p.apply(state, &mut spec));
                         let withheld = access::confine(state, &rights, None, &mut spec)?;
                         let admitted = admit::update_service(state, reference, version, spec, now)
                             .map(|made| admit::keep_named_copies(state, &rights, made));
-                        image_pins::with_warnings(admitted, warning.into_iter().chain(kept).chain(withheld))
+                        image_pins::with_warnings(admitted, warning.into_iter().chain(withheld))
                     };
                     let admitted = update(spec, pinning.as_ref())?;
                     match &renewed {

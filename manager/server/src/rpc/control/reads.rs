@@ -7,7 +7,7 @@ use manager_core::orchestrate::shortfall;
 use manager_core::plan::why_too_large;
 use manager_core::schedule::explain;
 use manager_core::volumes::replication;
-use manager_core::{Kind, PlanLimits, State, admit};
+use manager_core::{Kind, PlanLimits, State};
 use model::access::{Rights, Role};
 use model::object::{Key, Object, Revision, Service, Task};
 use proto::control as wire;
@@ -84,7 +84,6 @@ impl ControlRpc {
         let read = self.read_or_old(request.metadata()).await?;
         let rights = rights_of(&request, &read.state)?;
         let origin = crate::rpc::writes::RequestOrigin::of(&request);
-        let client = origin.client_level;
         let (request, sight) = (request.into_inner(), Sight::new(&read.state, &rights));
         let key = match kind_of(request.kind)?.in_model() {
             None => Key::Cluster,
@@ -104,14 +103,8 @@ impl ControlRpc {
                 not_found(&e)
             })?,
         };
-        let mut object = (sight.state.object(key).filter(|object| sight.sees(object)))
+        let object = (sight.state.object(key).filter(|object| sight.sees(object)))
             .ok_or_else(|| Status::not_found(NOT_IN_CLUSTER))?;
-        // The update of a user who sees no values is made from the stored spec, and can lose nothing.
-        if sight.sees_values(&object)
-            && let Object::Service(service) = &mut object
-        {
-            admit::older_client::mark(sight.state, client, service);
-        }
         let mut objects = [for_user(sight, &object)];
         if matches!(object, Object::Node(_)) {
             self.with_managers(&mut objects, read.is_confirmed()).await;

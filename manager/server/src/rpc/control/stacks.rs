@@ -133,7 +133,7 @@ impl ControlRpc {
             origin.clone(),
             self.manager.require_cluster()?.dispatcher.volumes.clone(),
         );
-        let (rights, client) = (origin.rights.clone(), origin.client_level);
+        let rights = origin.rights.clone();
         let when = image_pins::resolve_image(request.resolve_image());
         let stack = (request.stack).ok_or_else(|| Status::invalid_argument("the request has no stack"))?;
         let stack = StackSpec::try_from(stack)?;
@@ -159,7 +159,7 @@ impl ControlRpc {
                 edited.map_or(request.birth, |own| own.birth),
             )?;
             let mut wanted = stack.clone();
-            let mut warnings = admit::older_client::complete_deploy(state, client, &mut wanted)?;
+            let mut warnings = Vec::new();
             for spec in &mut wanted.services {
                 let pinning = if keep_images.contains(&spec.name) {
                     &keeping

@@ -74,22 +74,6 @@ impl Gateway {
         }
     }
 
-    /// A node of level 4 or 5 answers PERMISSION_DENIED to a call that it does not know, which becomes UNIMPLEMENTED here.
-    fn explained(&self, answer: Response, path: &str, node: NodeId) -> Response {
-        if has_code(&answer, Code::PermissionDenied)
-            && let Some(needed) = proto::release::first_level_of(path)
-            && let Some(state) = self.manager.known_state()
-            && let Some(older) = state.node(node).filter(|node| node.description.level < needed)
-        {
-            let hostname = &older.description.hostname;
-            let text = format!(
-                "E_LEVEL: this command needs feature level {needed}, and the rswarm on {hostname} is older: upgrade the hosts with rswarm swarm upgrade"
-            );
-            return Status::unimplemented(text).into_http();
-        }
-        answer
-    }
-
     /// Forwards a call to another host, with streams in both directions.
     async fn pass_to_host(&self, mut request: Request, node: NodeId) -> Result<Response, Status> {
         let state = self.manager.known_state().ok_or_else(|| self.manager.refusal())?;
@@ -112,14 +96,13 @@ impl Gateway {
             .await
             .map_err(|_| away(&"no answer in time"))?
             .map_err(|e| away(&e))?;
-        let path = request.uri().path().to_owned();
         let response = channel
             .call(request)
             .await
             .map_err(|e| away(&causes::innermost(e)))?;
         // The connection is closed together with the answer. So the other host notices when the caller has gone, and
         // ends what the call started.
-        Ok(self.explained(response, &path, node).map(|body| {
+        Ok(response.map(|body| {
             Body::new(body.map_frame(move |frame| {
                 let _held = &cut;
                 frame
@@ -177,9 +160,7 @@ impl Gateway {
                 // If the connection breaks or another manager becomes the leader, it is unknown whether the request was
                 // carried out. The next attempt finds that out, because it has the same request id.
                 tokio::select! {
-                    answer = Box::pin(complete_answer(channel, rebuild(&parts, &body))) => {
-                        answer.ok().map(|answer| self.explained(answer, parts.uri.path(), node))
-                    }
+                    answer = Box::pin(complete_answer(channel, rebuild(&parts, &body))) => answer.ok(),
                     _ = role_now.wait_for(|now| now.leader || now.leader_id != role.leader_id) => None,
                 }
             } else {

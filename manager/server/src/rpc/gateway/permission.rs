@@ -1,6 +1,5 @@
 //! Decides whether a node or the user of a socket may make a call.
 
-use manager_core::admit;
 use model::access::Role;
 use model::object::NodeRole;
 use proto::authz::{self, Caller, Rpc, Standing};
@@ -8,7 +7,6 @@ use proto::release;
 use tonic::Status;
 
 use super::{Gateway, ListenerKind};
-use crate::rpc::status::refused;
 
 impl Gateway {
     /// Returns the permissions of a caller for the gRPC method `path`. The permissions of a node depend on its role in
@@ -51,24 +49,6 @@ impl Gateway {
                  join again"
             ))),
         }
-    }
-
-    /// Refuses a read about a subject that the level of the cluster does not have. The clients that do not say their level get the
-    /// empty answer, because some of their commands read it in passing and would fail.
-    ///
-    /// # Errors
-    /// FAILED_PRECONDITION with the command that raises the level.
-    pub(super) async fn check_level(&self, rpc: &Rpc, headers: &http::HeaderMap) -> Result<(), Status> {
-        let needs = release::subject_of(rpc.path).filter(|_| headers.contains_key(release::CLIENT_LEVEL));
-        let Some(((subject, level), cluster)) = needs.zip(self.manager.cluster()) else {
-            return Ok(());
-        };
-        if cluster.log.read().level() >= level {
-            return Ok(());
-        }
-        // This manager may not have applied the entry that has just raised the level.
-        let state = cluster.log.read_latest().await?;
-        admit::level::has(&state, level, subject).map_err(|refusal| refused(&refusal))
     }
 }
 

@@ -1,0 +1,82 @@
+//! Keeps the specs of this client away from the leader of an earlier release, which would drop what it does not know.
+
+use std::time::Duration;
+
+use proto::control::control_client::ControlClient;
+use proto::control::{Filter, GetInfoRequest, ListRequest};
+use proto::release;
+use proto::rpc::CallTransport;
+use proto::types::{Kind, object::Object};
+use tonic::Status;
+use tonic::codegen::http::Request;
+
+/// The calls that carry a spec.
+const SPEC_WRITES: [&str; 3] = [
+    "/rswarm.control.Control/Create",
+    "/rswarm.control.Control/Update",
+    "/rswarm.control.Control/DeployStack",
+];
+/// Longest wait for the conversion of the state. It follows the start of the last manager within seconds.
+const CONVERSION_WAIT: Duration = Duration::from_secs(10);
+/// Pause between two looks at the level of the state.
+const PAUSE: Duration = Duration::from_millis(200);
+
+/// Marks a request that each release takes whole.
+#[derive(Clone, Copy)]
+struct WithoutSpec;
+
+/// The request for a change of a node. It passes during an upgrade, which may need a drain.
+pub(crate) fn without_spec<T>(message: T) -> tonic::Request<T> {
+    let mut request = tonic::Request::new(message);
+    request.extensions_mut().insert(WithoutSpec);
+    request
+}
+
+/// Whether a request needs converted state.
+pub(super) fn writes_spec<B>(request: &Request<B>) -> bool {
+    SPEC_WRITES.contains(&request.uri().path()) && request.extensions().get::<WithoutSpec>().is_none()
+}
+
+/// Waits until the state has the level of this client, at most [`CONVERSION_WAIT`].
+///
+/// # Errors
+/// FAILED_PRECONDITION with the managers that need the upgrade, or the error of a call.
+pub(super) async fn await_conversion(transport: impl CallTransport) -> Result<(), Status> {
+    let (mut control, own) = (ControlClient::new(transport), release::level().number());
+    let end = tokio::time::Instant::now() + CONVERSION_WAIT;
+    let info = loop {
+        let info = control.get_info(GetInfoRequest {}).await?.into_inner();
+        // A node without the state refuses the write itself.
+        if info.level == 0 || info.level >= own {
+            return Ok(());
+        }
+        if tokio::time::Instant::now() >= end {
+            break info;
+        }
+        tokio::time::sleep(PAUSE).await;
+    };
+    let managers = control.list(ListRequest {
+        kind: Kind::Node.into(),
+        filters: vec![Filter {
+            key: "role".into(),
+            value: "manager".into(),
+        }],
+        ..ListRequest::default()
+    });
+    // The role of the user may not show the nodes.
+    let managers = managers.await.map(|reply| reply.into_inner().objects);
+    let older = (managers.into_iter().flatten()).filter_map(|listed| match listed.object? {
+        Object::Node(node) => node.description.filter(|own_build| own_build.level < own),
+        _ => None,
+    });
+    let step = match Vec::from_iter(older.map(|node| node.hostname)).join(", ") {
+        names if names.is_empty() => {
+            "`rswarm status` on a manager names the host for which the upgrade waits".to_owned()
+        }
+        names => format!("upgrade the managers that lack rswarm 0.{own}: {names}"),
+    };
+    Err(Status::failed_precondition(format!(
+        "E_LEVEL: rswarm 0.{own} writes no spec to a cluster of level {}, which could lose settings: {step}. Nothing was changed",
+        info.level
+    )))
+}
