@@ -72,6 +72,7 @@ fn sources_in(folder: &str) -> Vec<(String, String)> {
 
 fn is_for_tests(path: &str) -> bool {
     path.starts_with("rswarm/hosts/")
+        || path.starts_with("manager/core-tests/")
         || path.ends_with("_tests.rs")
         || path
             .split('/')
@@ -328,6 +329,10 @@ fn errors_that_leave_a_crate_are_types() {
                 problems.push(format!("{path}: give the error a type (STYLE.md): {line}"));
             }
             rest = next;
+            // Only the tests in `manager/core-tests` call such a function from outside.
+            if line == "#[doc(hidden)]" && path.starts_with("manager/core/") {
+                rest = next.split_once('\n').unwrap_or_default().1;
+            }
         }
     }
     fail_with(&problems);

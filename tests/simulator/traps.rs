@@ -9,25 +9,25 @@ const TRAPS: &[(&str, &str, &str, &str)] = &[
     (
         "D1",
         "the old task is stopped before the new one's image is there",
-        "manager/core/src/orchestrate/tests.rs",
+        "manager/core-tests/orchestrate/tests.rs",
         "a_missing_image_leaves_the_old_task_alone_and_pauses",
     ),
     (
         "D2",
         "the next slots do not wait for monitor",
-        "manager/core/src/orchestrate/tests.rs",
+        "manager/core-tests/orchestrate/tests.rs",
         "the_monitor_gates_the_next_slot",
     ),
     (
         "D3",
         "a task that never runs is waited for for ever, and one bad node holds up a global update",
-        "manager/core/src/orchestrate/rollout_tests.rs",
+        "manager/core-tests/orchestrate/rollout_tests.rs",
         "a_task_that_does_not_run_in_time_is_a_failure",
     ),
     (
         "D3",
         "the same, of a global service",
-        "manager/core/src/orchestrate/rollout_tests.rs",
+        "manager/core-tests/orchestrate/rollout_tests.rs",
         "one_broken_node_does_not_block_a_global_rollout",
     ),
     (
@@ -39,7 +39,7 @@ const TRAPS: &[(&str, &str, &str, &str)] = &[
     (
         "D5",
         "scaling overwrites the spec to go back to, and going back undoes the scaling",
-        "manager/core/src/orchestrate/rollout_tests.rs",
+        "manager/core-tests/orchestrate/rollout_tests.rs",
         "earlier_specs_are_kept_for_rollbacks",
     ),
     (
@@ -51,7 +51,7 @@ const TRAPS: &[(&str, &str, &str, &str)] = &[
     (
         "D8",
         "an updated image is not pinned",
-        "manager/core/src/admit/pin.rs",
+        "manager/core-tests/admit/pin_tests.rs",
         "a_name_is_pinned_once_and_resolved_again_only_on_request",
     ),
     (
@@ -69,25 +69,25 @@ const TRAPS: &[(&str, &str, &str, &str)] = &[
     (
         "D13",
         "an unknown spread is ignored without a message",
-        "manager/core/src/admit/tests.rs",
+        "manager/core-tests/admit/tests.rs",
         "a_spread_over_an_unknown_key_gives_a_warning",
     ),
     (
         "D14",
         "a failed rollback counts as a completed update",
-        "manager/core/src/orchestrate/tests.rs",
+        "manager/core-tests/orchestrate/tests.rs",
         "a_failed_rollback_is_paused_not_completed",
     ),
     (
         "D15",
         "scaling a job runs all of it again",
-        "manager/core/src/orchestrate/job_tests.rs",
+        "manager/core-tests/orchestrate/job_tests.rs",
         "a_job_completes_all_slots_with_limited_parallelism_and_scaling_adds_only_new_ones",
     ),
     (
         "D16",
         "with failure action continue failures are not counted",
-        "manager/core/src/orchestrate/rollout_tests.rs",
+        "manager/core-tests/orchestrate/rollout_tests.rs",
         "a_task_that_does_not_run_in_time_is_a_failure",
     ),
     (
@@ -99,7 +99,7 @@ const TRAPS: &[(&str, &str, &str, &str)] = &[
     (
         "D18",
         "a label that changes stops tasks at once",
-        "manager/core/src/orchestrate/leave_tests.rs",
+        "manager/core-tests/orchestrate/leave_tests.rs",
         "a_removed_label_moves_tasks_without_an_interruption",
     ),
     (

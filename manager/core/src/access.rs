@@ -6,44 +6,26 @@ mod api;
 pub mod follow;
 pub mod logins;
 mod rotation;
-mod tokens;
-#[cfg(test)]
-mod tokens_tests;
-
-#[cfg(test)]
-mod backups_tests;
-#[cfg(test)]
-mod quotas_tests;
-#[cfg(test)]
-mod violations_tests;
-
-#[cfg(test)]
-mod check_write_tests;
+pub mod tokens;
 
 mod decide;
 mod image_proofs;
-mod policy_update;
+pub mod policy_update;
 
 mod confine;
 
 mod check_write;
 
 pub mod transients;
-#[cfg(test)]
-mod transients_tests;
 
 mod backups;
 mod own_users;
-#[cfg(test)]
-mod own_users_tests;
 mod quotas;
 mod registries;
 mod sharing;
-#[cfg(test)]
-mod sharing_tests;
 
-pub(crate) mod lasting;
-mod verdict;
+pub mod lasting;
+pub mod verdict;
 
 mod violations;
 
@@ -52,10 +34,8 @@ mod rights;
 mod visible;
 #[cfg(test)]
 mod visible_tests;
-#[cfg(test)]
-mod volume_owner_tests;
 
-mod policy;
+pub mod policy;
 
 pub use api::{api_url, update_api};
 pub use backups::{backups_hidden_before, check_backup};

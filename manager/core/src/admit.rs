@@ -18,21 +18,21 @@ mod generated_secrets;
 mod health_notice;
 mod hook_jobs;
 mod job;
-mod join;
+pub mod join;
 pub mod join_address;
 mod joined_services;
 mod limits;
 mod manual_files;
 mod manual_guards;
-mod moved_names;
+pub mod moved_names;
 mod network;
 mod node;
-pub(crate) mod node_effects;
+pub mod node_effects;
 mod own_users;
 mod owner;
 mod pin;
 mod placement;
-mod planner;
+pub mod planner;
 mod project_networks;
 mod project_warnings;
 mod reach;
@@ -161,6 +161,3 @@ fn replaced_config(state: &State, key: model::object::Key) -> Option<Object> {
         .flat_map(|s| crate::state::references(&s.spec.task));
     crate::stacks::as_earlier(config).filter(|_| !named.any(|used| used == key))
 }
-
-#[cfg(test)]
-mod tests;

@@ -228,6 +228,3 @@ fn vip(
         },
     }
 }
-
-#[cfg(test)]
-mod address_tests;

@@ -1,10 +1,8 @@
 //! The records of the audit log: what a record says about a request, and who may read it.
 
-mod changes;
+pub mod changes;
 mod query;
-mod refusals;
-#[cfg(test)]
-mod tests;
+pub mod refusals;
 mod words;
 
 use std::collections::BTreeMap;
@@ -22,15 +20,15 @@ pub use query::AuditQuery;
 pub use refusals::RefusalLimit;
 
 /// Maximum number of objects that the record of a change names. The largest known stacks have a few hundred.
-const OBJECTS_MAX: usize = 1_000;
+pub const OBJECTS_MAX: usize = 1_000;
 /// Maximum number of objects in the record of a call. Its names come from the client, so they must not fill the disk.
-const CALL_OBJECTS_MAX: usize = 16;
+pub const CALL_OBJECTS_MAX: usize = 16;
 /// Maximum number of changes that a record lists for one object.
-const CHANGES_MAX: usize = 30;
+pub const CHANGES_MAX: usize = 30;
 /// Maximum size of all changes in a record, in bytes. Further objects have only their name and the number of their changes.
 const CHANGES_BYTES_MAX: usize = 64 * 1024;
 /// Maximum length of a name, a change or the reason of a refusal, in bytes.
-const TEXT_MAX: usize = 400;
+pub const TEXT_MAX: usize = 400;
 
 /// Returns the record of a request whose transaction is `txn`, as an action to add to it. `path` is the path of the rpc.
 ///
@@ -165,7 +163,7 @@ fn describe(state: &State, old: Option<&Object>, new: Option<&Object>) -> Option
 }
 
 /// Makes a record whose size has a bound.
-fn bounded(
+pub fn bounded(
     actor: &Actor,
     path: &str,
     mut objects: Vec<AuditedObject>,

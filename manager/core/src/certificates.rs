@@ -5,21 +5,18 @@
 //!
 //! Certificates expire by the wall clock, which the time of the log may lag. So the caller passes both.
 
-mod planner;
+pub mod planner;
 mod requests;
 mod status;
-mod step;
+pub mod step;
 
-mod sources;
+pub mod sources;
 
-mod outcome;
+pub mod outcome;
 
-mod accounts;
-mod choice;
-mod dns_job;
-
-#[cfg(test)]
-mod tests;
+pub mod accounts;
+pub mod choice;
+pub mod dns_job;
 
 pub use choice::wildcard_above;
 pub use dns_job::DnsAction;

@@ -2,6 +2,3 @@
 
 pub mod calendar;
 pub mod log_time;
-
-#[cfg(test)]
-mod calendar_tests;

@@ -67,7 +67,8 @@ impl Admitted {
         self
     }
 
-    pub(crate) fn new(scratch: Scratch, keys: Vec<Key>) -> Self {
+    /// The result of a decision that has changed `scratch`. `keys` are the objects of the answer.
+    pub fn new(scratch: Scratch, keys: Vec<Key>) -> Self {
         Self {
             txn: scratch.into_txn(),
             keys,

@@ -1,8 +1,6 @@
 //! Decides the results of the open deploys. The leader writes [`plan`] after their services have changed, and when time has passed.
 
 mod phrases;
-#[cfg(test)]
-mod tests;
 
 use std::sync::Arc;
 use std::time::Duration;

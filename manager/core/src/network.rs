@@ -7,10 +7,3 @@ pub mod data_plane;
 pub mod floating;
 pub mod host_ports;
 pub mod routes;
-
-#[cfg(test)]
-mod route_authority_tests;
-#[cfg(test)]
-mod route_change_tests;
-#[cfg(test)]
-mod route_tests;

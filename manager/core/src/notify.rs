@@ -9,10 +9,8 @@
 
 pub mod admission;
 mod deploys;
-mod outbox;
+pub mod outbox;
 pub mod silences;
-#[cfg(test)]
-mod tests;
 
 use std::time::Duration;
 

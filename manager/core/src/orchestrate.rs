@@ -1,11 +1,11 @@
 //! Creates, replaces and ends the tasks of each service until they match its spec, and drives rollouts.
 
 mod begun;
-pub(crate) mod copied_mounts;
+pub mod copied_mounts;
 mod deadlines;
 pub mod dependencies;
-pub(crate) mod even_out;
-pub(crate) mod job;
+pub mod even_out;
+pub mod job;
 mod kept_files;
 mod leave;
 mod lost;
@@ -17,10 +17,10 @@ mod node;
 mod node_wait;
 mod pace;
 mod port_wait;
-mod reap;
+pub mod reap;
 mod recreate;
 pub(crate) mod restart;
-pub(crate) mod revision;
+pub mod revision;
 mod rollout_config;
 mod rollout_failures;
 mod route_handover;
@@ -662,12 +662,3 @@ fn refill_for_routes(
         }
     }
 }
-
-#[cfg(test)]
-mod life_tests;
-#[cfg(test)]
-mod readiness_tests;
-#[cfg(test)]
-mod slot_rules_tests;
-#[cfg(test)]
-pub(crate) mod tests;

@@ -491,9 +491,6 @@ fn require_unchanged_if_touched(scratch: &mut Scratch, touched: usize, on: Key) 
 }
 
 #[cfg(test)]
-mod limit_tests;
-
-#[cfg(test)]
 mod tests {
     use std::sync::Arc;
 

@@ -4,11 +4,9 @@
 //! copy, and compares the result with the original.
 
 mod check_index;
-mod effects;
-mod simulation;
-mod survival;
-#[cfg(test)]
-mod tests;
+pub mod effects;
+pub mod simulation;
+pub mod survival;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

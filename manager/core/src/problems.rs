@@ -4,7 +4,7 @@
 //! [`ClusterProblem::seen_by`] the part of a token or a stack.
 
 // The waiting and quiet times.
-mod timing;
+pub mod timing;
 
 // The rules.
 mod certificates;
@@ -24,9 +24,6 @@ mod findings;
 mod observed;
 mod slots;
 
-#[cfg(test)]
-mod tests;
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -40,7 +37,7 @@ pub(crate) use findings::limited;
 pub use observed::{DEFAULT_CERTIFICATE, GivenCertificate, Observed};
 use slots::SlotSurvey;
 use timing::ProblemTimes;
-pub(crate) use timing::QUIET;
+pub use timing::QUIET;
 
 /// Each review reads the changed tasks of a service up to this size. Larger services wait for the end of a rest.
 const SMALL_SERVICE: usize = 100;

@@ -621,6 +621,4 @@ impl ServiceLoad {
 }
 
 #[cfg(test)]
-mod placement_tests;
-#[cfg(test)]
 mod tests;

@@ -34,7 +34,7 @@ pub fn objects_at(state: &State, stack: &Stack, number: u64) -> StackObjects {
 }
 
 /// The services of a stack; of a removed stack, those that it had last.
-pub(crate) fn last_services(state: &State, name: &str) -> Vec<Arc<ServiceSpec>> {
+pub fn last_services(state: &State, name: &str) -> Vec<Arc<ServiceSpec>> {
     let removed = state.stack(name).filter(|stack| stack.removed_at().is_some());
     let objects: Vec<Object> = match removed.and_then(|stack| Some((stack, stack.previous()?))) {
         Some((stack, last)) => objects_at(state, stack, last.number).into_values().collect(),
@@ -147,7 +147,7 @@ pub(crate) fn retire(scratch: &mut Scratch, key: Key) {
 
 /// Removes old revisions, old removed stacks, unused pruned objects, and unneeded earlier versions and policies. Returns the time when
 /// the next revision or removed stack becomes too old.
-pub(crate) fn forget_unneeded(scratch: &mut Scratch, now: Timestamp) -> Option<Timestamp> {
+pub fn forget_unneeded(scratch: &mut Scratch, now: Timestamp) -> Option<Timestamp> {
     let mut removed: Vec<_> = (scratch.stacks())
         .filter_map(|s| {
             Some((
@@ -293,8 +293,3 @@ fn unneeded_versions(state: &State) -> BTreeSet<Key> {
     }
     unneeded
 }
-
-#[cfg(test)]
-mod source_tests;
-#[cfg(test)]
-mod tests;

@@ -9,7 +9,7 @@ pub(crate) mod deploy_records;
 mod find;
 pub(crate) mod login_moves;
 pub(crate) mod members;
-pub(crate) mod migrations;
+pub mod migrations;
 pub(crate) mod moved_routes;
 mod node_loads;
 mod occasion;
@@ -22,6 +22,8 @@ pub(crate) mod stack_history;
 mod stack_names;
 pub(crate) mod stored_steps;
 mod tasks_by_node;
+#[cfg(test)]
+pub(crate) mod tests;
 mod users;
 pub mod volumes;
 
@@ -44,8 +46,8 @@ use sha2::{Digest, Sha256};
 use crate::clocks::calendar::CalendarOffset;
 use crate::txn::Answer;
 
-pub(crate) use access::problem_id;
-pub(crate) use access::transient_id;
+pub use access::problem_id;
+pub use access::transient_id;
 pub use access::{AGE_SEED_ID, API_ID, follow_id, policy_id, provider_id, spent_id};
 pub(crate) use access::{receiver_id, silence_id};
 pub(crate) use budget::Budget;
@@ -53,12 +55,11 @@ pub use find::FindError;
 pub use model::object::Kind;
 pub use node_loads::NodeReservations;
 pub(crate) use node_loads::{Fullness, NodeClass, NodeLoad};
-pub(crate) use scratch::Scratch;
+pub use scratch::Scratch;
 pub use stack_names::stack_by_name;
 pub(crate) use stack_names::stack_of_service;
-pub(crate) use users::{
-    is_used_by_handover, references, references_of_service, refers_to, user_of, user_of_object,
-};
+pub use users::references;
+pub(crate) use users::{is_used_by_handover, references_of_service, refers_to, user_of, user_of_object};
 pub use volumes::index::has_replication;
 pub(crate) use volumes::index::{has_work, is_closed, is_stranded, says_stranded};
 
@@ -300,7 +301,7 @@ impl State {
         self.nodes_changed
     }
     /// The same as [`Self::nodes_changed`] for the services and the settings of the cluster.
-    pub(crate) fn services_changed(&self) -> u64 {
+    pub fn services_changed(&self) -> u64 {
         self.services_changed
     }
     /// The same as [`Self::nodes_changed`] for all objects but tasks and configs.
@@ -393,7 +394,7 @@ impl State {
         self.volumes.get(&id)
     }
     /// The space that volumes reserve on a node.
-    pub(crate) fn reserved_disk(&self, node: NodeId) -> Bytes {
+    pub fn reserved_disk(&self, node: NodeId) -> Bytes {
         Bytes(
             self.indexed_volumes(node)
                 .fold(0, |sum, volume| sum.saturating_add(volume.size.0)),
@@ -489,7 +490,7 @@ impl State {
     }
 
     /// Services with a login that waits for its new port.
-    pub(crate) fn with_login_moves(&self) -> impl Iterator<Item = &Arc<Service>> {
+    pub fn with_login_moves(&self) -> impl Iterator<Item = &Arc<Service>> {
         self.with_login_moves
             .iter()
             .filter_map(|id| self.services.get(id))

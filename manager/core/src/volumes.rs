@@ -3,12 +3,9 @@
 //! These ask the scheduler which nodes can run a task. So the facts that the scheduler needs itself, such as the home and the owner of a
 //! volume, are in [`crate::state::volumes`].
 
-pub(crate) mod admission;
+pub mod admission;
 
 pub mod replication;
 
 pub mod listing;
 pub(crate) mod users;
-
-#[cfg(test)]
-pub(crate) mod tests;

@@ -6,8 +6,6 @@ mod branches;
 mod consequences;
 mod kept_options;
 mod results;
-#[cfg(test)]
-mod tests;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -72,7 +70,8 @@ fn write(state: &State, admitted: &mut Admitted, id: AccessId, entry: Option<Acc
     });
 }
 
-fn put(state: &State, admitted: &mut Admitted, mut follow: Follow) {
+/// Adds a following to a decision.
+pub fn put(state: &State, admitted: &mut Admitted, mut follow: Follow) {
     // The return of the earlier following must not end a pause.
     if let Some(earlier) = &mut follow.earlier
         && !follow.paused.is_empty()
@@ -449,7 +448,7 @@ pub fn steer(
 }
 
 /// Names the services of a stack that new images still change.
-fn image_notices(state: &State, stack: &str) -> Vec<String> {
+pub fn image_notices(state: &State, stack: &str) -> Vec<String> {
     all(state)
         .iter()
         .filter(|f| f.is_service() && f.paused.is_empty() && f.stack.as_deref() == Some(stack))

@@ -36,7 +36,7 @@ pub(crate) fn of_receiver(state: &State, receiver: &Receiver) -> Option<Rights> 
 }
 
 /// The rights of a following; `None` if its author lacks the role for it.
-pub(super) fn of_following(state: &State, follow: &Follow) -> Option<Rights> {
+pub fn of_following(state: &State, follow: &Follow) -> Option<Rights> {
     rights_of_author(state, &follow.owner).filter(|rights| rights.has(Role::Deploy, follow.stack.as_deref()))
 }
 

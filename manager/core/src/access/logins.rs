@@ -3,12 +3,9 @@
 //! A provider is either for people or for pipelines, so the bindings of one kind never match the claims of the other.
 
 mod claims;
-mod providers;
+pub mod providers;
 mod shared_issuers;
-mod verdict;
-
-#[cfg(test)]
-mod tests;
+pub mod verdict;
 
 pub use claims::Claims;
 pub use providers::{

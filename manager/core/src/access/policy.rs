@@ -162,7 +162,8 @@ const PRECEDENCES: [&str; 5] = [
 ///
 /// # Errors
 /// The advice for a value that no exception can have.
-pub(super) fn spelled(setting: S, value: &str) -> Result<String, String> {
+#[doc(hidden)]
+pub fn spelled(setting: S, value: &str) -> Result<String, String> {
     let form = || format!("write --{} {}", setting.flag(), setting.value_name());
     let among = |words: &[&str]| match words.contains(&value) {
         true => Ok(value.to_owned()),

@@ -17,9 +17,9 @@ use crate::stacks::store_policy;
 use crate::state::{Scratch, State, stack_of_service};
 
 /// Maximum number of exceptions of one stack. Each setting of a deploy is compared with all of them.
-pub(super) const ALLOWANCES_MAX: usize = 500;
+pub const ALLOWANCES_MAX: usize = 500;
 /// Maximum number of policies.
-pub(super) const POLICIES_MAX: usize = 2_000;
+pub const POLICIES_MAX: usize = 2_000;
 /// Maximum number of warnings of one kind.
 const WARNINGS_MAX: usize = 20;
 

@@ -20,7 +20,7 @@ pub(super) const LIFETIME: (Duration, Duration) = (DAY.saturating_mul(90), DAY.s
 /// Default and longest time for which the link of an invitation works. It lies in a chat or a mailbox meanwhile.
 const LINK_LIFETIME: (Duration, Duration) = (DAY, DAY.saturating_mul(7));
 /// Lifetime of the token that an invitation gives. Its holder has no other way to log in, so it is longer than that of a session.
-pub(super) const INVITED_LIFETIME: Duration = DAY.saturating_mul(30);
+pub const INVITED_LIFETIME: Duration = DAY.saturating_mul(30);
 /// Lifetime of the token of a command line whose user has logged in at a provider: a working day.
 const COMMAND_LINE_LIFETIME: Duration = HOUR.saturating_mul(12);
 /// Time for which an ended token from `token create` is kept, so that its refusal and `token ls` name the cause.
@@ -28,9 +28,9 @@ pub(crate) const KEPT_AFTER_END: Duration = DAY.saturating_mul(7);
 /// Shortest time between two writes of the last use of a token.
 const USE_EVERY: Duration = HOUR;
 /// Maximum number of tokens. Each manager keeps them in memory, and each login reads all.
-pub(super) const TOKENS_MAX: usize = 20_000;
+pub const TOKENS_MAX: usize = 20_000;
 /// Maximum number of tokens that logins of one holder keep, so that nobody uses up [`TOKENS_MAX`]. The next login ends the oldest.
-pub(super) const PER_HOLDER_MAX: usize = 200;
+pub const PER_HOLDER_MAX: usize = 200;
 /// Maximum number of ended tokens that one request removes. It keeps the entry of the log small.
 const REMOVED_MAX: usize = 256;
 /// Maximum number of grants of a token. Each call reads all.
@@ -160,7 +160,7 @@ fn created_name(state: &State, id: AccessId) -> Option<&str> {
 }
 
 /// Whether two authors have the same token, perhaps before and after a rotation.
-pub(crate) fn is_same_token(state: &State, one: Option<AccessId>, other: Option<AccessId>) -> bool {
+pub fn is_same_token(state: &State, one: Option<AccessId>, other: Option<AccessId>) -> bool {
     let name = |id: Option<AccessId>| created_name(state, id?);
     one == other || (name(one).is_some() && name(one) == name(other))
 }

@@ -52,7 +52,7 @@ fn is_label(text: &str, most: usize) -> bool {
 }
 
 /// The name of the stack for a branch. `part` is what the star of the pattern has matched.
-pub(super) fn child_name(parent: &str, part: &str) -> String {
+pub fn child_name(parent: &str, part: &str) -> String {
     let whole = format!("{parent}-{part}");
     if is_label(&whole, NAME_MAX) {
         return whole;

@@ -25,10 +25,11 @@ const TEXT_MAX: usize = 2_500;
 
 /// The violations in one stack, each with the first object that has it.
 #[derive(Debug, Default)]
-pub(super) struct PolicyVerdict(pub(super) BTreeMap<Violation, String>);
+pub struct PolicyVerdict(pub(super) BTreeMap<Violation, String>);
 
 impl PolicyVerdict {
-    pub(super) fn add(&mut self, object: &str, violations: impl IntoIterator<Item = Violation>) {
+    /// Records the settings of an object that the policy does not allow.
+    pub fn add(&mut self, object: &str, violations: impl IntoIterator<Item = Violation>) {
         for violation in violations {
             self.0.entry(violation).or_insert_with(|| object.to_owned());
         }
@@ -54,7 +55,7 @@ impl PolicyVerdict {
     }
 
     /// Refuses a write. A child is not advised to ask for the data or the names of others: every branch would get them.
-    pub(super) fn close_write(&self, state: &State, stack: Option<&str>) -> Result<(), Refusal> {
+    pub fn close_write(&self, state: &State, stack: Option<&str>) -> Result<(), Refusal> {
         if let Some((child, parent)) = stack.zip(state.parent_of(stack)) {
             for ((setting, value), object) in &self.0 {
                 let instead = if matches!(setting, S::Volume | S::Secret | S::Config | S::Network | S::Name) {

@@ -1,8 +1,6 @@
 //! Takes a failed atomic deploy back, once: to the last version that worked, apart from the objects that must stay.
 
 mod staying;
-#[cfg(test)]
-mod tests;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -162,7 +162,7 @@ mod tests {
     }
 
     fn node(state: NodeState) -> Node {
-        let mut node = crate::orchestrate::tests::node(1, "n1");
+        let mut node = crate::state::tests::node(1, "n1");
         (node.description.address, node.status.state) = ("a".into(), state);
         node
     }
@@ -238,7 +238,7 @@ mod tests {
 
     #[test]
     fn a_known_daemon_leaves_an_address_at_which_a_stranger_answers() {
-        let state = crate::orchestrate::tests::Sim::new(1).state;
+        let state = crate::state::tests::new_cluster();
         let (node, newcomer) = (node(NodeState::Ready), at("b", 1));
         for (last_run, answer, wanted) in [
             (Some(1), Mute, Granted),

@@ -1,8 +1,5 @@
 //! Checks and changes the floating address of the cluster and its driver.
 
-#[cfg(test)]
-mod tests;
-
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 

@@ -28,7 +28,7 @@ fn listed<'a>(services: impl Iterator<Item = &'a Service>) -> Option<String> {
 }
 
 /// The warnings for a change that gives the cluster its first worker: from then on, the services of tokens are kept off the managers.
-pub(crate) fn of_first_worker(before: &State, after: &State) -> Vec<String> {
+pub fn of_first_worker(before: &State, after: &State) -> Vec<String> {
     if has_worker(before) || !has_worker(after) {
         return Vec::new();
     }

@@ -1,6 +1,6 @@
 //! Judges each command of a project by three guards: no empty start, no second writer, and only what is named.
 
-mod case;
+pub mod case;
 mod empty_start;
 mod origin;
 mod places;
@@ -17,9 +17,10 @@ use crate::state::State;
 const REASONS_MAX: usize = 8;
 
 /// A guard returns one sentence for each harm that the command would do, with the way on.
-type Guard = fn(&ProjectCase<'_>) -> Vec<String>;
+pub type Guard = fn(&ProjectCase<'_>) -> Vec<String>;
 
-const GUARDS: [(Guard, RefusalKind); 3] = [
+/// All guards, each with the kind of its refusal.
+pub const GUARDS: [(Guard, RefusalKind); 3] = [
     (origin::check, RefusalKind::AlreadyExists),
     (empty_start::check, RefusalKind::Invalid),
     (second_writer::check, RefusalKind::InUse),
@@ -33,7 +34,8 @@ pub fn judge_project(state: &State, request: ProjectRequest<'_>) -> Result<(), R
     judge(&ProjectCase::new(state, request), &GUARDS)
 }
 
-fn judge(case: &ProjectCase<'_>, guards: &[(Guard, RefusalKind)]) -> Result<(), Refusal> {
+/// Decides about a command by these guards only.
+pub fn judge(case: &ProjectCase<'_>, guards: &[(Guard, RefusalKind)]) -> Result<(), Refusal> {
     let mut reasons = Vec::new();
     for (guard, kind) in guards {
         reasons.extend(guard(case).into_iter().map(|reason| (*kind, reason)));
@@ -53,11 +55,7 @@ fn judge(case: &ProjectCase<'_>, guards: &[(Guard, RefusalKind)]) -> Result<(), 
 }
 
 /// Judges a deploy, and writes the origin of the stack's data into its source. Returns warnings.
-pub(super) fn admit_deploy(
-    state: &State,
-    stack: &mut StackSpec,
-    prune: bool,
-) -> Result<Vec<String>, Refusal> {
+pub fn admit_deploy(state: &State, stack: &mut StackSpec, prune: bool) -> Result<Vec<String>, Refusal> {
     let facts = stack.facts.clone().unwrap_or_else(|| implied_facts(state, stack));
     let request = ProjectRequest {
         name: &stack.namespace,
@@ -114,6 +112,3 @@ fn implied_facts(state: &State, stack: &StackSpec) -> ProjectFacts {
         ..ProjectFacts::default()
     }
 }
-
-#[cfg(test)]
-mod tests;

@@ -229,7 +229,7 @@ fn passed_hooks(state: &State, stack: &str) -> Vec<String> {
 }
 
 /// What is due for the steps of a stack.
-pub(crate) fn turn(state: &State, stack: &Stack, now: Timestamp) -> StepTurn {
+pub fn turn(state: &State, stack: &Stack, now: Timestamp) -> StepTurn {
     let Some((steps, record)) = stack.steps.as_ref().zip(stack.results.last()) else {
         return StepTurn::Wait;
     };

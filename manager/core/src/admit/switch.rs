@@ -319,7 +319,3 @@ pub(super) fn check_dependencies(before: &State, after: &State, id: ServiceId) -
     }
     Ok(())
 }
-
-#[cfg(test)]
-#[path = "switch_tests.rs"]
-mod tests;

@@ -379,8 +379,8 @@ mod tests {
     #[test]
     fn a_released_address_is_not_reused_before_silent_nodes_are_down() {
         let with = |seconds| {
-            let sim = crate::orchestrate::tests::Sim::new(1);
-            let mut cluster = (**sim.state.cluster().expect("there")).clone();
+            let first = crate::state::tests::new_cluster();
+            let mut cluster = (**first.cluster().expect("there")).clone();
             cluster.heartbeat = Duration::from_secs(seconds);
             State::from_objects(2, [model::object::Object::Cluster(cluster.into())])
         };
@@ -448,7 +448,7 @@ mod tests {
     fn a_subnet_has_the_hosts_from_its_first_to_its_last_address() {
         let hosts = ["[fd00::1]", "10.0.2.0", "10.0.1.255", "10.0.1.0", "10.0.0.255"];
         let nodes = (1..).zip(hosts).map(|(id, host)| {
-            let mut node = crate::orchestrate::tests::node(id, "h");
+            let mut node = crate::state::tests::node(id, "h");
             node.description.address = format!("{host}:2377");
             model::object::Object::Node(node.into())
         });
@@ -462,11 +462,11 @@ mod tests {
     #[test]
     fn subnets_near_hosts_are_the_last_choice() {
         let at = |pools: &[&str], host: &str| {
-            let sim = crate::orchestrate::tests::Sim::new(1);
-            let mut cluster = (**sim.state.cluster().expect("there")).clone();
+            let first = crate::state::tests::new_cluster();
+            let mut cluster = (**first.cluster().expect("there")).clone();
             cluster.address_pools = pools.iter().map(|p| p.parse().unwrap()).collect();
             cluster.subnet_prefix = 24;
-            let mut node = (**sim.state.nodes().next().expect("one")).clone();
+            let mut node = (**first.nodes().next().expect("one")).clone();
             node.description.address = format!("{host}:2377");
             let state = State::from_objects(1, [model::object::Object::Node(node.into())]);
             free_subnet(&state, &cluster, Family::V4, &[]).map(|s| s.to_string())
@@ -491,10 +491,10 @@ mod tests {
             ("10.0.0.0/8", "10.0.0.0/9 10.128.0.0/9", "10.0.0.0/24"),
             ("10.0.0.0/8 172.30.0.0/16", "10.0.0.0/8", "172.30.0.0/24"),
         ] {
-            let sim = crate::orchestrate::tests::Sim::new(1);
-            let mut cluster = (**sim.state.cluster().unwrap()).clone();
+            let first = crate::state::tests::new_cluster();
+            let mut cluster = (**first.cluster().unwrap()).clone();
             (cluster.address_pools, cluster.subnet_prefix) = (nets(pools), 24);
-            let mut node = (**sim.state.nodes().next().unwrap()).clone();
+            let mut node = (**first.nodes().next().unwrap()).clone();
             node.description.address.clear();
             node.description.routes.extend(nets(routes));
             let state = State::from_objects(1, [model::object::Object::Node(node.into())]);

@@ -47,7 +47,7 @@ pub(super) fn reaches(service: &Service, near: &BTreeSet<NetworkId>) -> bool {
 }
 
 /// The nodes that may send clients to a service: by a port, a route or a common network. All of them get its endpoint information.
-pub(crate) fn senders(state: &State, service: &Service) -> Vec<Arc<Node>> {
+pub fn senders(state: &State, service: &Service) -> Vec<Arc<Node>> {
     if is_published(service) {
         return state.nodes().cloned().collect();
     }

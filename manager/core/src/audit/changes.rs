@@ -22,7 +22,7 @@ const PUBLIC_PATHS: [&str; 2] = ["driver", "logging.driver"];
 const SECRET_PARTS: [&str; 4] = ["options.", "labels.", "url=", "headers.request."];
 
 /// The changes from `old` to `new`. A new object lists the fields that differ from the defaults.
-pub(super) fn between(old: Option<&Object>, new: Option<&Object>) -> Vec<String> {
+pub fn between(old: Option<&Object>, new: Option<&Object>) -> Vec<String> {
     let Some(new) = new else {
         return vec!["removed".into()];
     };

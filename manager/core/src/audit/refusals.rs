@@ -8,9 +8,9 @@ use model::audit::{Actor, AuditRecord};
 use model::{AccessId, Timestamp};
 
 /// Maximum number of records in a window for one token, or for one address without a token. One loop must not hide other users.
-pub(super) const OF_ONE_MAX: u32 = 30;
+pub const OF_ONE_MAX: u32 = 30;
 /// Maximum number of records in a window for all callers without a token, and again for all with one.
-pub(super) const OF_ALL_MAX: u32 = 150;
+pub const OF_ALL_MAX: u32 = 150;
 
 /// The refusals of one manager in the present window.
 #[derive(Debug, Default)]

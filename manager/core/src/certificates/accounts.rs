@@ -4,7 +4,7 @@
 use model::object::{AcmeAccount, AcmeSettings, Issuers};
 
 /// Maximum number of spare accounts. The one that has been unused for the longest time is dropped.
-pub(super) const SPARE_ACCOUNTS_MAX: usize = 16;
+pub const SPARE_ACCOUNTS_MAX: usize = 16;
 
 /// Chooses the account for the `new` settings, before `issuers` has them. `names_kid` tells whether the request has a key id.
 pub(super) fn switch(issuers: &mut Issuers, new: &AcmeSettings, names_kid: bool) {

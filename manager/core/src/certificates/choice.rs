@@ -13,9 +13,9 @@ use model::object::{AcmeSettings, Certificate, SignedChain};
 use crate::state::State;
 
 /// Maximum number of spare certificates of a name. They are in each log entry that changes it.
-pub(super) const SPARES_MAX: usize = 2;
+pub const SPARES_MAX: usize = 2;
 /// Time before its end at which a certificate that nobody renews gives way, because the clocks of clients differ.
-pub(super) const HANDOVER: Duration = Duration::from_secs(3600);
+pub const HANDOVER: Duration = Duration::from_secs(3600);
 
 /// The kinds of certificates, from the worst to the best.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -16,7 +16,7 @@ use crate::txn::{Action, Txn};
 /// Label of a job with the value of its record. Only services with this label are ever removed here.
 const VALUE_LABEL: &str = "rswarm.acme.value";
 /// Longest time of a job. It includes the download of the image, and the wait until the name servers have the record.
-pub(super) const JOB_TIME_MAX: Duration = Duration::from_secs(15 * 60);
+pub const JOB_TIME_MAX: Duration = Duration::from_secs(15 * 60);
 
 /// What a job does with the TXT record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -23,7 +23,7 @@ const MINUTE: Duration = Duration::from_secs(60);
 /// Minutes to wait after the first, second, third and each later failure. Let's Encrypt allows five failures an hour.
 const BACK_OFF_MINUTES: [u32; 4] = [1, 5, 20, 60];
 /// Number of refusals from which there is one attempt a day. Let's Encrypt blocks a name that fails each hour for weeks.
-pub(super) const HOURLY_REFUSALS_MAX: u32 = 48;
+pub const HOURLY_REFUSALS_MAX: u32 = 48;
 const DAY: Duration = Duration::from_secs(24 * 3600);
 /// Longest wait for a name without an address. The check costs the authority nothing.
 const UNRESOLVED_WAIT_MAX: Duration = Duration::from_secs(5 * 60);
@@ -140,7 +140,7 @@ pub(super) fn methods(state: &State, certificate: &Certificate) -> Vec<Challenge
 }
 
 /// Changes the issuers, and creates them if they are missing. An edit that changes nothing writes nothing.
-pub(super) fn edit_issuers(scratch: &mut Scratch, edit: impl FnOnce(&mut Issuers)) {
+pub fn edit_issuers(scratch: &mut Scratch, edit: impl FnOnce(&mut Issuers)) {
     let old = scratch.issuers().map(|old| (**old).clone()).unwrap_or_default();
     let mut new = old.clone();
     edit(&mut new);

@@ -13,16 +13,16 @@ use super::step::{AcmeCall, AcmeStep, LeaderClocks, LeaderFacts, back_off, next,
 use crate::state::State;
 
 /// Maximum number of calls of the authority at the same time, and of orders in progress.
-pub(super) const CALLS_MAX: usize = 8;
+pub const CALLS_MAX: usize = 8;
 /// Maximum number of orders and questions about renewals that begin within [`PACE_WINDOW`].
-pub(super) const PACE_MAX: usize = 60;
+pub const PACE_MAX: usize = 60;
 const PACE_WINDOW: Duration = Duration::from_secs(60);
 /// Number of orders without a certificate within [`FRUITLESS_WINDOW`] from which the new names of a stack wait. All stacks share
 /// the limits of the authority.
-pub(super) const FRUITLESS_MAX: usize = 20;
+pub const FRUITLESS_MAX: usize = 20;
 const FRUITLESS_WINDOW: Duration = Duration::from_secs(3600);
 /// Maximum number of steps in a plan that need no ACME authority. They fit into one entry of the log.
-pub(super) const LOCAL_STEPS_MAX: usize = 200;
+pub const LOCAL_STEPS_MAX: usize = 200;
 /// Time between two questions about a renewal if the authority names none (RFC 9773).
 const ASK_EVERY: Duration = Duration::from_secs(6 * 3600);
 /// Shortest time between two such questions, and between a new certificate and the first one. So an authority that always

@@ -18,7 +18,7 @@ const WILDCARD_FAILURES_MAX: u32 = 3;
 /// Longest wait of a wildcard for its next attempt that the names below it share. A rate limit can ask for days.
 const WILDCARD_WAIT_MAX: Duration = Duration::from_secs(10 * 60);
 /// Maximum size of a certificate with its key that is copied from a secret, in bytes. Each host has a copy in the log.
-pub(super) const COPY_MAX: usize = 16 * 1024;
+pub const COPY_MAX: usize = 16 * 1024;
 
 /// The names whose certificates the cluster gets and renews.
 pub(super) fn automatic_names(state: &State) -> BTreeSet<String> {

@@ -12,11 +12,11 @@ use super::outcome::{AttemptFailure, CertificateOutcome, FailureCause, current, 
 use crate::state::State;
 
 /// Time for which a certificate without routes is kept. Let's Encrypt issues only five equal certificates a week.
-pub(super) const UNUSED_AGE_MAX: Duration = Duration::from_secs(30 * 24 * 3600);
+pub const UNUSED_AGE_MAX: Duration = Duration::from_secs(30 * 24 * 3600);
 /// Longest wait for the nodes to confirm a challenge. One stuck node must not prevent all certificates.
-pub(super) const CONFIRMATION_WAIT_MAX: Duration = Duration::from_secs(60);
+pub const CONFIRMATION_WAIT_MAX: Duration = Duration::from_secs(60);
 /// Age at which an order is given up, although the authority has never refused it.
-pub(super) const ORDER_AGE_MAX: Duration = Duration::from_secs(24 * 3600);
+pub const ORDER_AGE_MAX: Duration = Duration::from_secs(24 * 3600);
 
 /// The next step for a certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]

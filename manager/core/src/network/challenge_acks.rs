@@ -70,71 +70,10 @@ impl ChallengeAcks {
         serving.peek().is_some() && serving.all(|node| self.has(node.id, token))
     }
 
-    fn has(&self, node: NodeId, token: &str) -> bool {
+    /// Whether a node has confirmed the challenge with this token.
+    pub fn has(&self, node: NodeId, token: &str) -> bool {
         self.nodes
             .get(&node)
             .is_some_and(|known| known.acknowledged.contains(token))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use model::assignment::{Challenge, ServedCertificate};
-
-    use super::*;
-
-    fn with(tokens: &[&str]) -> Arc<IngressAssignment> {
-        let served = |token: &&str| {
-            let challenge = Some(Challenge {
-                token: (*token).into(),
-                ..Challenge::default()
-            });
-            (
-                (*token).to_owned(),
-                Arc::new(ServedCertificate {
-                    challenge,
-                    ..ServedCertificate::default()
-                }),
-            )
-        };
-        Arc::new(IngressAssignment {
-            certificates: tokens.iter().map(served).collect(),
-            ..IngressAssignment::default()
-        })
-    }
-
-    #[test]
-    fn a_node_has_a_challenge_from_its_acknowledgement_until_its_next_stream() {
-        let (mut acks, node) = (ChallengeAcks::default(), NodeId(1));
-        assert!(!acks.send(node, Some(&with(&[])), 1), "nothing to confirm");
-        assert!(acks.send(node, Some(&with(&["a"])), 2));
-        assert!(!acks.send(node, Some(&with(&["a"])), 3), "asked once");
-        assert!(
-            !acks.acknowledged(node, 1) && !acks.has(node, "a"),
-            "an earlier message"
-        );
-        assert!(acks.acknowledged(node, 2) && acks.has(node, "a") && !acks.has(NodeId(2), "a"));
-        assert!(acks.send(node, Some(&with(&["a", "b"])), 4));
-        assert!(acks.has(node, "a") && !acks.has(node, "b"));
-        acks.open(node);
-        assert!(!acks.acknowledged(node, 4) && !acks.has(node, "a"));
-    }
-
-    #[test]
-    fn the_validation_needs_each_node_that_is_not_down() {
-        let (mut acks, mut sim) = (ChallengeAcks::default(), crate::orchestrate::tests::Sim::new(2));
-        let others: Vec<NodeId> = sim
-            .state
-            .nodes()
-            .map(|node| node.id)
-            .filter(|id| id.0 != 2)
-            .collect();
-        for node in others {
-            acks.send(node, Some(&with(&["a"])), 1);
-            acks.acknowledged(node, 1);
-        }
-        assert!(!acks.all_have(&sim.state, "a"));
-        sim.node_seen(2, model::object::NodeState::Down);
-        assert!(acks.all_have(&sim.state, "a") && !acks.all_have(&sim.state, "b"));
     }
 }

@@ -120,7 +120,7 @@ impl Confirmations {
     }
 
     /// The last endpoint information of a service that a node has confirmed during a rollout.
-    pub(crate) fn view(&self, node: NodeId, service: ServiceId) -> Option<&Arc<ServiceEndpoints>> {
+    pub fn view(&self, node: NodeId, service: ServiceId) -> Option<&Arc<ServiceEndpoints>> {
         self.nodes.get(&node)?.confirmed.get(&service)
     }
 

@@ -490,7 +490,7 @@ mod tests {
         let node = |id: NodeId, status| {
             let node = model::object::Node {
                 status,
-                ..crate::orchestrate::tests::node(id.0, "n")
+                ..crate::state::tests::node(id.0, "n")
             };
             Change {
                 key: model::object::Key::Node(id),

@@ -111,7 +111,7 @@ mod tests {
     use model::object::Object;
 
     use super::*;
-    use crate::orchestrate::tests::{Sim, node};
+    use crate::state::tests::{new_cluster, node};
 
     fn ids(list: &[u128]) -> Vec<NodeId> {
         list.iter().copied().map(NodeId).collect()
@@ -151,7 +151,7 @@ mod tests {
 
     #[test]
     fn an_unreachable_node_is_written_once_and_cleared_after_new_reports() {
-        let mut objects: Vec<Object> = Sim::new(0).state.objects().collect();
+        let mut objects: Vec<Object> = new_cluster().objects().collect();
         objects.retain(|o| !matches!(o, Object::Node(_)));
         let with = |unreached: &[&[u128]], down: u128| {
             let mut all = objects.clone();

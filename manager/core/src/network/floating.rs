@@ -12,7 +12,7 @@ use crate::network::routes::serves_routes;
 use crate::state::State;
 
 /// The most candidates. In an election, each one sends messages to all others.
-pub(crate) const CANDIDATES_MAX: usize = 64;
+pub const CANDIDATES_MAX: usize = 64;
 /// Silence of a daemon after which another node takes the address. A restart takes less.
 const AWAY_AFTER: Duration = Duration::from_secs(20);
 
@@ -38,10 +38,7 @@ pub(crate) fn key(cluster: &Cluster) -> Option<Vec<u8>> {
 }
 
 /// What the nodes that serve routes are told. `known` is an earlier result.
-pub(crate) fn assignment(
-    state: &State,
-    known: Option<&Arc<FloatingAssignment>>,
-) -> Option<Arc<FloatingAssignment>> {
+pub fn assignment(state: &State, known: Option<&Arc<FloatingAssignment>>) -> Option<Arc<FloatingAssignment>> {
     let cluster = state.cluster()?;
     let address = cluster.ingress.floating_address?;
     let version = state.nodes_changed().max(cluster.meta.version);

@@ -49,7 +49,7 @@ mod tests {
     use model::spec::{Protocol, PublishMode};
 
     use super::*;
-    use crate::orchestrate::tests::node;
+    use crate::state::tests::node;
 
     #[test]
     fn a_program_holds_a_port_only_on_its_listen_address() {

@@ -47,7 +47,7 @@ pub fn secret_named<'a>(state: &'a State, name: &str) -> Option<&'a Arc<Secret>>
 }
 
 /// The service that a forward login or `allow_from` names.
-pub(crate) fn service_named<'a>(state: &'a State, name: &str) -> Option<&'a Arc<Service>> {
+pub fn service_named<'a>(state: &'a State, name: &str) -> Option<&'a Arc<Service>> {
     let Key::Service(id) = state.named(Kind::Service, name)? else {
         return None;
     };

@@ -136,7 +136,7 @@ pub fn plan(state: &State, found: &Membership) -> MemberChange {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::orchestrate::tests::node;
+    use crate::state::tests::node;
     use model::object::NodeRole;
     use model::object::Object;
     use std::sync::Arc;

@@ -57,7 +57,7 @@ mod tests {
     use model::object::Object;
 
     use super::*;
-    use crate::orchestrate::tests::node;
+    use crate::state::tests::node;
 
     #[test]
     fn a_large_change_is_written_once() {

@@ -26,7 +26,7 @@ const RECIPIENTS_MAX: usize = 20;
 const IN_DRILL: &str = "this cluster was restored and the original may still run, so it calls no receiver: if this is no drill, run `rswarm swarm update --successor`";
 
 /// Adds a receiver to a decision, unless it is unchanged.
-pub(super) fn put(state: &State, admitted: &mut Admitted, receiver: Receiver) {
+pub fn put(state: &State, admitted: &mut Admitted, receiver: Receiver) {
     if state.receiver(&receiver.name) == Some(&receiver) {
         return;
     }

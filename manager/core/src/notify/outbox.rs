@@ -8,25 +8,25 @@ use model::notify::{Notice, NoticeEvent, NoticeOutbox, Notification};
 use model::problem::ProblemKind;
 
 /// Maximum number of notices in a message. While so many wait, ends stay a difference, so [`KNOWN_MAX`] bounds the further beginnings.
-pub(super) const NOTICES_MAX: usize = 50;
+pub const NOTICES_MAX: usize = 50;
 /// Maximum number of objects that a notice names. People read it on a phone.
 pub(super) const NAMED_MAX: usize = 10;
 /// Maximum number of problems that a receiver knows. Warnings get half of it, so that they keep no critical problem out.
-pub(super) const KNOWN_MAX: usize = 200;
+pub const KNOWN_MAX: usize = 200;
 /// Time after its end within which a problem counts as returning.
 const MEMORY: Duration = Duration::from_secs(3600);
 /// Number of returns from which a problem is flapping.
 const FLAPPING_RETURNS: u32 = 2;
 /// Time for which a flapping problem must stay away before its end is told. Beginnings never wait.
-pub(super) const FLAPPING_HOLD: Duration = Duration::from_secs(30 * 60);
+pub const FLAPPING_HOLD: Duration = Duration::from_secs(30 * 60);
 /// Number of messages that may follow each other at once.
-pub(super) const BURST: u32 = 20;
+pub const BURST: u32 = 20;
 /// Time between two messages after a burst.
-pub(super) const PACE: Duration = Duration::from_secs(60);
+pub const PACE: Duration = Duration::from_secs(60);
 
 /// Notes the beginnings and ends. `wanted` and `held` have a beginning for each open problem, which stays open for the time `quiet`
 /// after its end. A problem in `held` does not begin, but it has not ended either.
-pub(super) fn note_problems(
+pub fn note_problems(
     outbox: &mut NoticeOutbox,
     wanted: &[Notice],
     held: &[Notice],
@@ -110,7 +110,7 @@ fn begin(outbox: &mut NoticeOutbox, problem: &Notice) {
 }
 
 /// Makes the oldest waiting notices the message that is due, if the receiver has the last one and the pace allows it.
-pub(super) fn seal(outbox: &mut NoticeOutbox, envelope: Notification) {
+pub fn seal(outbox: &mut NoticeOutbox, envelope: Notification) {
     let now = envelope.at;
     if outbox.due.is_none() && !outbox.waiting.is_empty() && outbox.busy_until <= now + PACE * (BURST - 1) {
         outbox.busy_until = outbox.busy_until.max(now) + PACE;
@@ -127,7 +127,7 @@ pub(super) fn seal(outbox: &mut NoticeOutbox, envelope: Notification) {
 
 /// Repeats the problems of `wanted` that the receiver knows. A reminder never delays news: it needs an empty outbox, and does not
 /// count for the pace.
-pub(super) fn remind(
+pub fn remind(
     outbox: &mut NoticeOutbox,
     mut wanted: Vec<Notice>,
     every: Option<Duration>,

@@ -1,8 +1,5 @@
 //! Decides who silences an object, and which problems a silence keeps from a receiver.
 
-#[cfg(test)]
-mod tests;
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,7 +20,7 @@ use crate::txn::{Action, Txn};
 /// Longest silence. One that was forgotten must not hide the next outage.
 const DURATION_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
 /// Maximum number of silences of the administrators, and of each stack. The leader reads them every second.
-const SILENCES_MAX: usize = 100;
+pub const SILENCES_MAX: usize = 100;
 
 /// Whether a receiver hears about the object of a silence.
 fn concerns(state: &State, silence: &Silence, receiver: &Receiver) -> bool {
@@ -73,7 +70,8 @@ pub struct MutedReceiver<'a> {
     pub receiver: &'a Receiver,
     /// At least one silence. None has ended.
     pub silences: Vec<&'a Silence>,
-    state: &'a State,
+    /// The state that has the silences.
+    pub state: &'a State,
 }
 
 /// The receivers that have silences, by their names.
@@ -128,7 +126,7 @@ impl MutedReceiver<'_> {
 }
 
 /// Splits `KIND/NAME` or `NAME`.
-fn parse(target: &str) -> Result<(SilencedKind, &str), Refusal> {
+pub fn parse(target: &str) -> Result<(SilencedKind, &str), Refusal> {
     let Some((word, name)) = target.split_once('/') else {
         return Ok((SilencedKind::Any, target));
     };

@@ -150,7 +150,7 @@ pub(crate) fn named_revisions(state: &State, service: &Service, next: u64) -> Ve
 }
 
 /// What a node may read for a service; absent: nothing, as after another user has changed more than the copies of its containers.
-pub(crate) fn copy_renewal(state: &State, service: &Service) -> Option<CopyRenewal> {
+pub fn copy_renewal(state: &State, service: &Service) -> Option<CopyRenewal> {
     let (named, task) = (service.named_copies.as_ref()?, &service.spec.task);
     let is_like = |other: &TaskSpec| other == task || differ_only_in_copies(state, other, task);
     let is_last = is_like(&named.task);

@@ -340,7 +340,7 @@ fn check_not_changing(
 
 /// Whether a dependency is deployed, and would hold back neither a task nor a rollout of the next deploy.
 /// Unlike a rollback, that deploy waits for a [`stalled_migration`].
-pub(crate) fn holds(state: &State, dependency: &Dependency) -> bool {
+pub fn holds(state: &State, dependency: &Dependency) -> bool {
     named(state, &dependency.service).is_some_and(|s| !s.is_stopped)
         && changing(state, dependency, Service::is_between_specs).is_none()
         && check(state, dependency).is_ok()
@@ -491,7 +491,3 @@ fn run_completed(state: &State, service: &Service) -> Result<Vec<Key>, String> {
         None => Err("the job has not run yet".into()),
     }
 }
-
-#[cfg(test)]
-#[path = "dependencies_tests.rs"]
-mod tests;

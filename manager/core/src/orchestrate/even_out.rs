@@ -12,7 +12,7 @@ use crate::state::{Scratch, State};
 
 /// Maximum number of services that move tasks to new nodes at the same time. Each of them has one extra task during a
 /// move.
-pub(crate) const SERVICES_AT_ONCE: usize = 4;
+pub const SERVICES_AT_ONCE: usize = 4;
 
 /// Maximum number of moves after a scaling down. The choice of each one reads all tasks of the service.
 const EVENED_MAX: usize = 100;

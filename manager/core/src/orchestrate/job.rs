@@ -22,7 +22,7 @@ use super::{
 use crate::state::{Scratch, State};
 
 /// Time for which a client can still read the output and the exit code of a job that is removed after its end.
-const REMOVAL_DELAY: std::time::Duration = std::time::Duration::from_secs(5 * 60);
+pub const REMOVAL_DELAY: std::time::Duration = std::time::Duration::from_secs(5 * 60);
 
 /// The time at which the cluster removes a job; `None` if it stays, or if its command may still run.
 pub(super) fn removal_time(state: &State, service: &Service) -> Option<Timestamp> {
@@ -462,7 +462,3 @@ fn settle(
         }
     });
 }
-
-#[cfg(test)]
-#[path = "job_tests.rs"]
-mod tests;

@@ -212,7 +212,3 @@ fn resume(scratch: &mut Scratch, task: &Task) {
         scratch.edit_task(successor.id, |t| t.desired = DesiredState::Remove);
     }
 }
-
-#[cfg(test)]
-#[path = "lost_tests.rs"]
-mod tests;

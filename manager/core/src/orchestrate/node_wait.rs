@@ -274,7 +274,3 @@ fn names(state: &State, nodes: impl ExactSizeIterator<Item = NodeId>) -> Option<
         _ => Some(format!("the nodes {hosts} and others")),
     }
 }
-
-#[cfg(test)]
-#[path = "node_wait_tests.rs"]
-mod tests;

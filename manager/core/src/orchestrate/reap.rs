@@ -18,7 +18,7 @@ const HISTORY_DEFAULT: i32 = 5;
 
 /// Deletes ended tasks of a service: those that should be removed, and the oldest ones of each slot beyond the history
 /// limit.
-pub(super) fn history(scratch: &mut Scratch, id: ServiceId) {
+pub fn history(scratch: &mut Scratch, id: ServiceId) {
     removed(scratch, id);
     let limit = scratch
         .cluster()

@@ -175,7 +175,3 @@ pub fn ended_by_itself(task: &Task) -> bool {
     );
     (has_ended && (!has_died_with_its_host(task) || must_not_repeat(task))) || was_cut_short(task)
 }
-
-#[cfg(test)]
-#[path = "restart_tests.rs"]
-pub(crate) mod tests;

@@ -137,7 +137,7 @@ fn take_back_replicas(service: &Service, earlier: &ServiceSpec, spec: &mut Servi
 /// Makes an earlier spec of the service the current one: the revision `to`, or by default the target of a rollback. The
 /// number of replicas stays (trap D5), unless they would share a volume. The spec gets a new revision number, so that the history stays
 /// complete. Returns warnings, which the status of the rollback has too.
-pub(crate) fn roll_back(
+pub fn roll_back(
     scratch: &mut Scratch,
     id: ServiceId,
     to: Option<u64>,

@@ -271,7 +271,3 @@ pub(super) fn missing_since(tasks: &[Arc<Task>]) -> Option<Timestamp> {
     }
     since
 }
-
-#[cfg(test)]
-#[path = "stop_budget_tests.rs"]
-mod tests;

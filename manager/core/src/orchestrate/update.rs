@@ -856,5 +856,78 @@ fn complete(scratch: &mut Scratch, service: &Service, status: &UpdateStatus, war
 }
 
 #[cfg(test)]
-#[path = "update_tests.rs"]
-mod tests;
+mod tests {
+    use model::object::Meta;
+
+    use super::*;
+    use crate::state::tests::spec;
+
+    #[test]
+    fn a_slot_is_left_without_a_place_only_if_its_new_task_has_none() {
+        let service = Service {
+            spec_version: 3,
+            ..Service::new(ServiceId(1), Meta::default(), spec("new", 1))
+        };
+        // A task that never got a node, with its spec version and whether it still waits for one.
+        let task = |(spec_version, is_live): (u64, bool)| {
+            let mut task = Task {
+                spec_version,
+                desired: if is_live {
+                    DesiredState::Running
+                } else {
+                    DesiredState::Shutdown
+                },
+                ..Task::default()
+            };
+            task.status.state = if is_live {
+                TaskState::Pending
+            } else {
+                TaskState::Shutdown
+            };
+            task.status.error = "no suitable node".into();
+            task.spec = Arc::new(spec(if spec_version == 3 { "new" } else { "old" }, 1).task);
+            Arc::new(task)
+        };
+        for (name, tasks, want) in [
+            ("neither task fits", vec![(2, false), (3, true)], true),
+            ("an added replica does not fit", vec![(3, true)], true),
+            (
+                "an old task waits, and a later one has given up",
+                vec![(1, true), (2, false)],
+                false,
+            ),
+        ] {
+            let tasks: SlotTasks = tasks.into_iter().map(task).collect();
+            assert_eq!(had_no_place(&service, &tasks), want, "{name}");
+        }
+    }
+
+    #[test]
+    fn the_watch_of_a_task_from_before_a_pause_ends_at_its_time_even_if_the_task_is_not_ready() {
+        let service = Service {
+            update: Some(UpdateStatus::begun(UpdateState::Updating, Timestamp(2_000), "")),
+            ..Service::new(ServiceId(1), Meta::default(), spec("new", 1))
+        };
+        let mut task = Task {
+            spec_version: service.spec_version,
+            desired: DesiredState::Running,
+            running_at: Some(Timestamp(1_000)),
+            ..Task::default()
+        };
+        (task.status.state, task.status.unready) = (TaskState::Running, true);
+        let tasks = vec![Arc::new(task)];
+        for (now, want) in [
+            (3_000, SlotProgress::Watched(Timestamp(6_000))),
+            (6_000, SlotProgress::Done(Timestamp(0))),
+        ] {
+            let got = progress_of(
+                &State::new(),
+                &service,
+                &tasks,
+                &service.spec.update,
+                Timestamp(now),
+            );
+            assert_eq!(got, want, "at {now}");
+        }
+    }
+}

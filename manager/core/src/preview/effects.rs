@@ -15,7 +15,7 @@ use crate::state::State;
 use crate::state::volumes::host_name;
 
 /// Maximum number of different reasons for which the tasks of one service are listed without a node.
-pub(super) const REASONS_MAX: usize = 5;
+pub const REASONS_MAX: usize = 5;
 /// The reason of the tasks beyond [`REASONS_MAX`].
 const OTHER_REASONS: &str = "other reasons";
 

@@ -17,7 +17,7 @@ use crate::state::migrations::is_awaited;
 use crate::txn::{Action, Entry, Txn};
 
 /// Maximum work for one preview, counted in tasks that the planner looks at. This is a few seconds.
-pub(super) const WORK_MAX: usize = 1_000_000;
+pub const WORK_MAX: usize = 1_000_000;
 /// The work of a plan that looks at no task.
 const PLAN_WORK: usize = 10;
 /// Maximum product of the tasks and the groups of all rollouts. The planner looks at each task several times for each
@@ -26,7 +26,7 @@ const ROLLOUT_WORK: usize = 20_000;
 
 /// A cluster that exists only in memory.
 #[derive(Clone)]
-pub(super) struct Simulation {
+pub struct Simulation {
     state: State,
     now: Timestamp,
     dirty: Dirty,
@@ -40,7 +40,8 @@ pub(super) struct Simulation {
 }
 
 impl Simulation {
-    pub(super) fn new(state: &State, now: Timestamp) -> Self {
+    /// Begins with a copy of this state.
+    pub fn new(state: &State, now: Timestamp) -> Self {
         Self {
             state: state.clone(),
             now,
@@ -76,7 +77,7 @@ impl Simulation {
     }
 
     /// Applies a transaction that was made for the present state.
-    pub(super) fn apply(&mut self, txn: Txn) {
+    pub fn apply(&mut self, txn: Txn) {
         let entry = Entry {
             index: self.state.index() + 1,
             now: self.now,
@@ -141,7 +142,7 @@ impl Simulation {
     }
 
     /// Plans until nothing changes any more, and subtracts the work from `budget`. Returns false if that was too small.
-    pub(super) fn run(&mut self, budget: &mut usize, ids: &mut dyn IdSource) -> bool {
+    pub fn run(&mut self, budget: &mut usize, ids: &mut dyn IdSource) -> bool {
         while !self.dirty.is_empty() || self.skip_to_next_timer() {
             let Some(left) = budget.checked_sub(self.work_of_next_plan()) else {
                 *budget = 0;

@@ -21,7 +21,7 @@ use crate::state::{NodeClass, State};
 use crate::txn::Action;
 
 /// Maximum number of risks that are listed for one service. Each slot with a volume of its own has another one.
-pub(super) const RISKS_MAX: usize = 10;
+pub const RISKS_MAX: usize = 10;
 
 /// What the loss of any one host or group would do to a stack.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -97,7 +97,8 @@ pub fn survive(
     survive_within(WORK_MAX, state, admitted, (namespace, label), now, ids)
 }
 
-pub(super) fn survive_within(
+/// Checks the losses of nodes with at most `budget` units of work.
+pub fn survive_within(
     mut budget: usize,
     state: &State,
     admitted: &Admitted,

@@ -282,3 +282,21 @@ fn bound(problem: &mut ClusterProblem) {
     problem.omitted = u32::try_from(problem.affected.len().saturating_sub(room)).unwrap_or(u32::MAX);
     problem.affected.truncate(room);
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cause_is_one_line_without_logins() {
+        let mut findings = Findings::default();
+        let raw = findings.add(
+            ProblemKind::BackupFailed,
+            object("volume", "v", None),
+            String::new(),
+            String::new(),
+        );
+        raw.because("get s3:https://me:p@ss@s3.test/b?key=1\r\nfailed");
+        assert_eq!(raw.problem.cause, "get s3:https://s3.test/b failed");
+    }
+}

@@ -14,9 +14,9 @@ use crate::state::{State, problem_id};
 use crate::txn::{Action, Txn};
 
 /// Time without a problem after which it is closed, and the time between two changes of its objects.
-pub(crate) const QUIET: Duration = Duration::from_secs(60);
+pub const QUIET: Duration = Duration::from_secs(60);
 /// Maximum number of transitions in one log entry.
-pub(super) const WRITES_MAX: usize = 32;
+pub const WRITES_MAX: usize = 32;
 /// Number of open problems from which only critical ones are opened, up to twice as many. Nobody reads more.
 const OPEN_MAX: usize = 500;
 

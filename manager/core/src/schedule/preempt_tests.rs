@@ -10,8 +10,8 @@ use model::task_state::TaskState;
 use proptest::prelude::*;
 
 use super::*;
-use crate::orchestrate::tests::node;
 use crate::schedule::{ClosedNodes, ServiceLoad, representative, schedule};
+use crate::state::tests::node;
 
 thread_local! {
     /// Number of nodes whose tasks the preemption has checked.

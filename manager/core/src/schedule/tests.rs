@@ -5,7 +5,7 @@ use model::spec::{Labels, TaskSpec};
 use proptest::prelude::*;
 
 use super::*;
-use crate::orchestrate::tests::{Sim, node};
+use crate::state::tests::{new_cluster, node};
 
 /// A simple version of [`schedule`], in which every task checks every node.
 fn one_by_one(
@@ -153,7 +153,7 @@ fn wish() -> impl Strategy<Value = Wish> {
 }
 
 fn state(hosts: &[Host], wishes: &[Wish]) -> (State, Vec<TaskId>, BTreeSet<NodeId>) {
-    let mut objects: Vec<Object> = Sim::new(0).state.objects().collect();
+    let mut objects: Vec<Object> = new_cluster().objects().collect();
     objects.retain(|o| !matches!(o, Object::Node(_)));
     let mut unregistered = BTreeSet::new();
     for (id, h) in (1u128..).zip(hosts) {

@@ -12,7 +12,7 @@ use crate::state::volumes::owner;
 use crate::state::{Scratch, State};
 
 /// Most earlier values of one generated secret that a stack keeps for its data and its backups.
-pub(crate) const EARLIER_MAX: usize = 10;
+pub const EARLIER_MAX: usize = 10;
 
 /// Whether the managers or a node know a volume of the stack.
 pub(crate) fn has_volumes(state: &State, stack: &str) -> bool {
@@ -40,7 +40,7 @@ pub(crate) fn mark(secret: &Secret, stage: RestoreStage) -> Option<&RestoreMark>
 }
 
 /// A spec with another mark.
-pub(crate) fn marked(spec: &SecretSpec, stage: RestoreStage, number: u64, of: &[String]) -> Arc<SecretSpec> {
+pub fn marked(spec: &SecretSpec, stage: RestoreStage, number: u64, of: &[String]) -> Arc<SecretSpec> {
     let mut spec = spec.clone();
     let mark = spec
         .generated
@@ -65,7 +65,7 @@ pub(crate) fn stored(state: &State, stack: &str) -> Vec<Arc<Secret>> {
 }
 
 /// The current version of each secret of a stack, or else the stored one that was current last.
-pub(crate) fn present(state: &State, stack: &str) -> BTreeMap<String, Arc<Secret>> {
+pub fn present(state: &State, stack: &str) -> BTreeMap<String, Arc<Secret>> {
     let all = stored(state, stack).into_iter().filter(|s| !is_set_aside(s));
     all.map(|s| (s.spec.name.clone(), s)).collect()
 }

@@ -101,12 +101,12 @@ pub fn policy_id(stack: &str) -> AccessId {
 }
 
 /// The id of the record of a transient stack.
-pub(crate) fn transient_id(name: &str) -> AccessId {
+pub fn transient_id(name: &str) -> AccessId {
     id_of("transient", name)
 }
 
 /// The id of the record of an open problem.
-pub(crate) fn problem_id(kind: ProblemKind, subject: &str) -> AccessId {
+pub fn problem_id(kind: ProblemKind, subject: &str) -> AccessId {
     id_of("problem", &format!("{} {subject}", kind.as_str()))
 }
 
@@ -211,7 +211,7 @@ impl State {
         self.children(name).next().is_some() || self.follow(false, name).is_some_and(Follow::has_branches)
     }
     /// The next version of a record.
-    pub(crate) fn access_with(&self, id: AccessId, entry: AccessEntry) -> Object {
+    pub fn access_with(&self, id: AccessId, entry: AccessEntry) -> Object {
         let meta = self.access(id).map(|old| old.meta).unwrap_or_default();
         Object::Access(Arc::new(Access { id, meta, entry }))
     }
@@ -220,7 +220,7 @@ impl State {
         self.access_with(transient_id(&own.name), AccessEntry::Transient(own))
     }
     /// The record with which the end of a transient stack begins. The leader does the rest.
-    pub(crate) fn ending_record(&self, own: &Transient) -> Object {
+    pub fn ending_record(&self, own: &Transient) -> Object {
         self.transient_record(Transient {
             ending: own.ending.or(Some(self.time())),
             ..own.clone()
@@ -232,7 +232,7 @@ impl State {
         entry!(Policy, self.access.others.get(&policy_id(stack))?)
     }
     /// Whether a stack has a policy for another reason than a quota. Otherwise its routes count as those of an administrator.
-    pub(crate) fn has_route_policy(&self, stack: Option<&str>) -> bool {
+    pub fn has_route_policy(&self, stack: Option<&str>) -> bool {
         self.policy(stack.unwrap_or(model::policy::NO_STACK))
             .is_some_and(|policy| !policy.is_only_quota)
             || self.parent_of(stack).is_some()

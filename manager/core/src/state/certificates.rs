@@ -27,7 +27,7 @@ fn served(certificate: &Certificate) -> ServedCertificate {
 
 impl State {
     /// The id of the certificate for a host name.
-    pub(crate) fn certificate_id(name: &str) -> CertificateId {
+    pub fn certificate_id(name: &str) -> CertificateId {
         CertificateId(u128::from_be_bytes(name_key(Kind::Certificate, name).1))
     }
     /// The certificates and challenges that the nodes serve, by host name. Only managers have the key for the port for users.

@@ -125,7 +125,7 @@ pub(crate) fn has_worked(stack: &Stack, number: u64) -> bool {
 }
 
 /// Whether a rollback to a revision that has worked has brought this version of a job back. Data does not go back, so the job may refuse it.
-pub(crate) fn is_repeated_by_rollback(state: &State, job: &Service) -> bool {
+pub fn is_repeated_by_rollback(state: &State, job: &Service) -> bool {
     let Some(stack) = stack_of_service(job).and_then(|name| state.stack(name)) else {
         return false;
     };

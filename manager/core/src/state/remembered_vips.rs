@@ -33,7 +33,7 @@ impl State {
     }
 
     /// Whether the history of a stack has an address of this network.
-    pub(crate) fn remembers_vips(&self, network: NetworkId) -> bool {
+    pub fn remembers_vips(&self, network: NetworkId) -> bool {
         let first = (
             network,
             IpAddr::V4(Ipv4Addr::UNSPECIFIED),
@@ -47,7 +47,7 @@ impl State {
     }
 
     /// Whether a removed service may return to this address.
-    pub(crate) fn address_is_awaited(&self, network: NetworkId, address: IpAddr) -> bool {
+    pub fn address_is_awaited(&self, network: NetworkId, address: IpAddr) -> bool {
         let key = |id: u128| (network, address, ServiceId(id), StackId(id));
         let mut holders = self.remembered_vips.range(key(0)..=key(u128::MAX));
         holders.any(|(_, _, service, _)| self.service(*service).is_none())

@@ -21,7 +21,7 @@ use crate::txn::{Action, Change, Txn};
 ///
 /// Later parts of a decision see the results of earlier ones. An object that is the same at the end as at the beginning
 /// needs no action in the transaction.
-pub(crate) struct Scratch {
+pub struct Scratch {
     now: State,
     origin: State,
     touched: BTreeMap<Key, Touched>,
@@ -54,7 +54,8 @@ impl Deref for Scratch {
 }
 
 impl Scratch {
-    pub(crate) fn new(state: &State) -> Self {
+    /// Begins a decision on a copy of this state.
+    pub fn new(state: &State) -> Self {
         Self {
             now: state.scratch_copy(),
             origin: state.clone(),
@@ -102,7 +103,8 @@ impl Scratch {
         self.touched.len()
     }
 
-    pub(crate) fn put(&mut self, object: Object) {
+    /// Adds an object, or replaces the one with its key.
+    pub fn put(&mut self, object: Object) {
         self.touch(object.key(), None, Some(object.clone()));
         self.now.put(object);
     }
@@ -147,7 +149,7 @@ impl Scratch {
     }
 
     /// Changes the service with this id. Nothing happens if the service was removed.
-    pub(crate) fn edit_service(&mut self, id: ServiceId, edit: impl FnOnce(&mut Service)) {
+    pub fn edit_service(&mut self, id: ServiceId, edit: impl FnOnce(&mut Service)) {
         if let Some(service) = self.now.service(id) {
             let mut service = (**service).clone();
             edit(&mut service);
@@ -212,7 +214,7 @@ impl Scratch {
     /// Creates the transaction that leads from the original state to the changed one. Deletions come last, so that a
     /// reader of the actions never sees a reference to a deleted object. Records of stacks come first, because they
     /// keep the objects that the other actions replace.
-    pub(crate) fn into_txn(mut self) -> Txn {
+    pub fn into_txn(mut self) -> Txn {
         self.record_moved_routes();
         self.record_stacks();
         let mut txn = Txn {

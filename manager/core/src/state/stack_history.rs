@@ -60,13 +60,13 @@ impl State {
     }
 
     /// Whether a stack has a service, a network that it has not left, or the current version of a secret or config.
-    pub(crate) fn has_stack(&self, name: &str) -> bool {
+    pub fn has_stack(&self, name: &str) -> bool {
         self.stack_objects(name)
             .any(|object| !object.is_earlier() && !is_left_network(&object))
     }
 
     /// A copy of the record of a stack, or an empty record.
-    pub(crate) fn stack_or_new(&self, name: &str) -> Stack {
+    pub fn stack_or_new(&self, name: &str) -> Stack {
         let new = || Stack {
             id: id_of(name),
             meta: Meta::default(),

@@ -6,7 +6,7 @@ use model::spec::{Route, ServiceSpec, TaskSpec};
 use super::State;
 
 /// The networks, secrets and configs to which a task spec refers.
-pub(crate) fn references(task: &TaskSpec) -> impl Iterator<Item = Key> + '_ {
+pub fn references(task: &TaskSpec) -> impl Iterator<Item = Key> + '_ {
     (task.networks.iter().map(|n| Key::Network(n.network)))
         .chain(task.secrets().map(|s| Key::Secret(s.id)))
         .chain(task.configs().map(|c| Key::Config(c.id)))

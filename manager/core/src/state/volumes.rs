@@ -34,7 +34,7 @@ pub(crate) fn next_epoch(state: &State, volume: &Volume) -> u64 {
 
 /// The record of a new volume, without an owner and a home. Its epoch follows those of the removed volumes with its name whose files
 /// still exist. So managers that have missed a removal recognize the new folder as the later one.
-pub(crate) fn blank(state: &State, name: String) -> Volume {
+pub fn blank(state: &State, name: String) -> Volume {
     let removed = state.removal_records().filter(|old| old.name == name);
     let epoch = removed.map(|old| old.epoch).max().unwrap_or(0).saturating_add(1);
     Volume {
@@ -99,7 +99,7 @@ pub(crate) fn is_shut_out(state: &State, task: &Task) -> bool {
 
 /// The last time at which a volume of a service became usable again, after a handover or on a promoted copy. A volume keeps only
 /// its last outcomes, so many later snapshots or backups hide this time.
-pub(crate) fn reopened_at(state: &State, service: ServiceId) -> Option<Timestamp> {
+pub fn reopened_at(state: &State, service: ServiceId) -> Option<Timestamp> {
     let has_reopened = |outcome: &&WorkOutcome| match outcome.kind {
         // A handover that fails while it copies has stopped no task.
         WorkKind::Move | WorkKind::Drain | WorkKind::Restore => {

@@ -264,7 +264,7 @@ pub fn cpus_of(spec: &ServiceSpec) -> NanoCpus {
 
 /// The number of replicas that brings the average use to the target. `missing` is the number of replicas that were not
 /// measured. They count as idle when replicas are added, and as exactly on target when replicas are removed.
-fn needed(sum: u128, target: u128, missing: u128, replicas: u32) -> u32 {
+pub fn needed(sum: u128, target: u128, missing: u128, replicas: u32) -> u32 {
     let whole = target * u128::from(replicas);
     let up = sum;
     let down = sum + missing * target;
@@ -277,7 +277,3 @@ fn needed(sum: u128, target: u128, missing: u128, replicas: u32) -> u32 {
         replicas
     }
 }
-
-#[cfg(test)]
-#[path = "autoscale_tests.rs"]
-mod tests;

@@ -65,7 +65,3 @@ impl IdleWatch {
         idle
     }
 }
-
-#[cfg(test)]
-#[path = "idle_tests.rs"]
-mod tests;

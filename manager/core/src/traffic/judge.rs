@@ -297,5 +297,203 @@ impl Trial {
 }
 
 #[cfg(test)]
-#[path = "judge_tests.rs"]
-mod tests;
+mod tests {
+    use super::*;
+
+    /// Repeatable random numbers (splitmix64).
+    struct Dice(u64);
+
+    impl Dice {
+        fn chance(&mut self, chance: f64) -> bool {
+            self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
+            let z = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+            let z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+            ((z ^ (z >> 31)) as f64) < chance * u64::MAX as f64
+        }
+    }
+
+    /// The chances that a request fails, and that it takes 300 ms instead of 5 ms.
+    type Behaviour = (f64, f64);
+
+    /// Requests per second, the share of the canary, and the behaviour of the old tasks and of the canary.
+    type Load = (f64, f64, Behaviour, Behaviour);
+
+    fn one_second(dice: &mut Dice, (rate, share, old, canary): Load) -> [RequestCounts; 2] {
+        let mut sides = [RequestCounts::default(), RequestCounts::default()];
+        let tries = if rate < 10.0 { 10 } else { 125 };
+        for _ in 0..tries {
+            if dice.chance(rate / f64::from(tries)) {
+                let is_canary = dice.chance(share);
+                let (side, (fails, is_slow)) = (
+                    &mut sides[usize::from(is_canary)],
+                    if is_canary { canary } else { old },
+                );
+                side.requests += 1;
+                side.errors += u64::from(dice.chance(fails));
+                let time = Duration::from_millis(if dice.chance(is_slow) { 300 } else { 5 });
+                *side.durations.entry(time).or_default() += 1;
+            }
+        }
+        sides
+    }
+
+    /// Runs a trial to its end. Returns the verdict, and the failed requests of the canary until 3 s later: its report, the
+    /// review and the new table of the proxy may take a second each.
+    fn try_canary(seed: u64, load: Load) -> (Verdict, u64) {
+        let (mut dice, mut trial, mut now) = (Dice(seed << 32), Trial::new(Timestamp(0)), Timestamp(0));
+        while trial.verdict(now).0 == Verdict::Open {
+            now = now + Duration::from_secs(1);
+            let [old, canary] = one_second(&mut dice, load);
+            trial.add(&old, &canary, now);
+        }
+        let late: u64 = (0..3).map(|_| one_second(&mut dice, load)[1].errors).sum();
+        (trial.verdict(now).0, trial.errors.canary.bad + late)
+    }
+
+    #[test]
+    fn healthy_canaries_pass_and_bad_ones_do_not() {
+        use Verdict::{Abort, Promote, Undecided};
+        // The load, the usual verdict, its least number in 100 trials, and the most aborts.
+        let rows: [(&str, Load, Verdict, usize, usize); 11] = [
+            (
+                "hardly any traffic",
+                (0.2, 0.1, (0.0, 0.0), (0.0, 0.0)),
+                Undecided,
+                100,
+                0,
+            ),
+            (
+                "little traffic",
+                (2.0, 0.1, (0.02, 0.02), (0.02, 0.02)),
+                Undecided,
+                98,
+                2,
+            ),
+            (
+                "much traffic",
+                (100.0, 0.1, (0.005, 0.04), (0.005, 0.04)),
+                Promote,
+                98,
+                2,
+            ),
+            (
+                "a larger share than its weight",
+                (100.0, 0.6, (0.05, 0.04), (0.05, 0.04)),
+                Promote,
+                98,
+                2,
+            ),
+            (
+                "all tasks fail",
+                (100.0, 0.1, (1.0, 0.0), (1.0, 0.0)),
+                Promote,
+                100,
+                0,
+            ),
+            (
+                "no old task to compare with",
+                (100.0, 1.0, (0.0, 0.0), (1.0, 0.0)),
+                Undecided,
+                100,
+                0,
+            ),
+            (
+                "errors with little traffic",
+                (2.0, 0.1, (0.005, 0.0), (0.05, 0.0)),
+                Undecided,
+                30,
+                70,
+            ),
+            ("errors", (100.0, 0.1, (0.0, 0.0), (0.05, 0.0)), Abort, 100, 100),
+            (
+                "more errors than before",
+                (100.0, 0.1, (0.005, 0.0), (0.05, 0.0)),
+                Abort,
+                100,
+                100,
+            ),
+            (
+                "always slow",
+                (100.0, 0.1, (0.0, 0.01), (0.0, 1.0)),
+                Abort,
+                100,
+                100,
+            ),
+            (
+                "often slow",
+                (100.0, 0.1, (0.0, 0.01), (0.0, 0.2)),
+                Abort,
+                100,
+                100,
+            ),
+        ];
+        for (name, load, usual, least, most_aborts) in rows {
+            let verdicts: Vec<Verdict> = (0..100).map(|seed| try_canary(seed, load).0).collect();
+            let count = |verdict| verdicts.iter().filter(|v| **v == verdict).count();
+            assert!(count(usual) >= least, "{name}: {} times {usual:?}", count(usual));
+            assert!(count(Abort) <= most_aborts, "{name}: {} aborts", count(Abort));
+            assert!(usual == Promote || count(Promote) == 0, "{name}: promoted");
+        }
+    }
+
+    #[test]
+    fn a_canary_with_one_error_in_twenty_fails_at_most_twenty_requests() {
+        for seed in 0..1_000 {
+            let (verdict, failed) = try_canary(seed, (100.0, 0.1, (0.0, 0.0), (0.05, 0.0)));
+            assert!(
+                verdict == Verdict::Abort && failed <= 20,
+                "seed {seed}: {verdict:?}, {failed}"
+            );
+        }
+    }
+
+    fn counts(requests: u64, errors: u64, ms: u64) -> RequestCounts {
+        RequestCounts {
+            requests,
+            errors,
+            unanswered: 0,
+            durations: [(Duration::from_millis(ms), requests)].into(),
+        }
+    }
+
+    #[test]
+    fn latency_counts_after_the_warm_up_and_only_above_the_floor() {
+        let slow = "canary aborted after 11 s: 10 of 10 requests took longer than 20ms, old tasks 0 of 90";
+        let fine = "canary promoted after 60 s: 0 of 600 requests failed, old tasks 0 of 5400";
+        // The duration of the canary's answers during its first 10 s, and later.
+        for (cold, warm, want) in [(700, 1, fine), (15, 15, fine), (1, 30, slow)] {
+            let (mut trial, mut now) = (Trial::new(Timestamp(0)), Timestamp(0));
+            while trial.verdict(now).0 == Verdict::Open {
+                now = now + Duration::from_secs(1);
+                let ms = if now.0 <= 10_000 { cold } else { warm };
+                trial.add(&counts(90, 0, 1), &counts(10, 0, ms), now);
+            }
+            assert_eq!(trial.verdict(now).1, want);
+        }
+    }
+
+    #[test]
+    fn missing_answers_abort_a_canary_unless_the_old_tasks_have_them_too() {
+        // The requests without an answer in each second, at the old tasks and at the canary, and the last such second.
+        for (name, old, canary, last, want) in [
+            ("a page hangs", 0, 1, 60, "got no answer"),
+            ("long polls", 18, 2, 60, "promoted"),
+            ("one impatient client", 0, 1, 1, "promoted"),
+        ] {
+            let (mut trial, mut now) = (Trial::new(Timestamp(0)), Timestamp(0));
+            while trial.verdict(now).0 == Verdict::Open {
+                now = now + Duration::from_secs(1);
+                let side = |requests, unanswered| RequestCounts {
+                    unanswered: if now.0 <= last * 1_000 { unanswered } else { 0 },
+                    ..counts(requests, 0, 1)
+                };
+                trial.add(&side(90, old), &side(10, canary), now);
+            }
+            let (verdict, sentence) = trial.verdict(now);
+            assert!(
+                verdict != Verdict::Undecided && sentence.contains(want),
+                "{name}: {sentence}"
+            );
+        }
+    }
+}

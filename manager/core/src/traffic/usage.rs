@@ -4,9 +4,6 @@
 //! anything, and shares the list of their ids with its neighbour. So 10,000 services and 5,000 nodes need 156 MB for both spans,
 //! and 200 services 2 MB. Times come from the wall clock.
 
-#[cfg(test)]
-mod tests;
-
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -310,5 +307,62 @@ impl PresentUse {
         }
         (received.into_iter()).for_each(|(node, counts)| count(SeriesId::of_node(node), counts));
         Some(StepUse::of(&sums))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn frame(series: impl Iterator<Item = u64>, cpus: f64) -> StepUse {
+        StepUse::of(
+            &series
+                .map(|id| (SeriesId(id), MeanUse([cpus, 0.0, 0.0, 0.0])))
+                .collect(),
+        )
+    }
+
+    fn cpus(past: &PastUse, span: UsageSpan, step: u64) -> Vec<Option<f64>> {
+        let (_, points) = past.chart(span, |id| id.0 < 2, Timestamp(step * 10_000));
+        points
+            .into_iter()
+            .map(|point| point.map(|mean| mean.0[0]))
+            .collect()
+    }
+
+    #[test]
+    fn the_day_has_the_means_of_the_hour_and_gaps_stay_unknown() {
+        let (mut past, end) = (PastUse::default(), 30 * 400 + 2);
+        for step in (1..=end).filter(|step| !(11_911..=11_940).contains(step)) {
+            let used = if step % 2 == 0 { 0.0 } else { 7.5 };
+            past.push(frame(0..3, used), Timestamp(step * 10_000));
+        }
+        let hour = cpus(&past, UsageSpan::Hour, end);
+        assert_eq!((hour.len(), hour.iter().flatten().count()), (360, 330));
+        assert_eq!(hour[358..], [Some(15.0), Some(0.0)]);
+        let day = cpus(&past, UsageSpan::Day, end);
+        assert_eq!(day[283..], [Some(7.5), None, Some(7.5), Some(7.5), Some(7.5)]);
+        assert_eq!((day.len(), day[0]), (288, Some(7.5)));
+        assert_eq!(past.spans.each_ref().map(BTreeMap::len), [331, 288]);
+    }
+
+    #[test]
+    fn the_memory_has_a_bound_that_the_largest_cluster_keeps() {
+        let (mut steady, mut changing) = (PastUse::default(), PastUse::default());
+        let frames = [frame(0..15_000, 1.0), frame(1..15_001, 1.0)];
+        for (step, frame) in (1..=360).zip(frames.iter().cycle()) {
+            let series = frames[0].series.to_vec().into();
+            steady.insert(
+                UsageSpan::Hour,
+                step,
+                StepUse {
+                    series,
+                    ..frame.clone()
+                },
+            );
+            changing.insert(UsageSpan::Hour, step, frame.clone());
+        }
+        assert_eq!(steady.spans[0].len(), 360);
+        assert_eq!(changing.spans[0].len(), BYTES_MAX / (15_000 * 24));
     }
 }

@@ -5,8 +5,6 @@
 
 mod logins;
 mod stacks;
-#[cfg(test)]
-mod tests;
 mod volumes;
 
 use std::sync::Arc;

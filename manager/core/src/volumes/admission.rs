@@ -2,7 +2,7 @@
 
 // The commands for volumes.
 pub(crate) mod history;
-pub(crate) mod home;
+pub mod home;
 pub(crate) mod owner;
 pub(crate) mod restore;
 mod restore_secrets;

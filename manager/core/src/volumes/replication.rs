@@ -6,21 +6,21 @@
 
 // What nodes and operators are told.
 mod assignments;
-mod details;
+pub mod details;
 mod weakening;
 
 // The steps of a plan. Commands use the same functions.
-mod drain;
-mod handover;
-mod orders;
-mod promotion;
+pub mod drain;
+pub mod handover;
+pub mod orders;
+pub mod promotion;
 mod pulse;
 mod recovery;
 mod removal;
 mod settings;
 mod standbys;
-mod verification;
-mod way_back;
+pub mod verification;
+pub mod way_back;
 
 // Which nodes can take a group.
 mod fit;
@@ -29,10 +29,7 @@ mod stops;
 
 mod group;
 mod reports;
-pub(crate) mod saved_secrets;
-
-#[cfg(test)]
-mod tests;
+pub mod saved_secrets;
 
 use std::collections::BTreeSet;
 
@@ -40,15 +37,16 @@ use model::object::{Activity, Availability, Listening, Object, Task, Volume};
 use model::{NodeId, Timestamp, VolumeId};
 
 pub use assignments::{assignments, nodes_with_new_assignments};
-pub(crate) use details::{VolumeCondition, conditions};
+pub(crate) use details::VolumeCondition;
+pub use details::conditions;
 pub use details::{VolumeCopy, VolumeDetails, describe, why};
-pub(crate) use group::Group;
 pub use group::HomeLoss;
+pub use group::{Effects, Group};
 pub(crate) use handover::refuse_during;
 pub(crate) use promotion::in_seconds;
 pub use promotion::{BestCopy, is_being_proven};
 pub use pulse::{LeadershipEnd, next_pulse};
-pub(crate) use removal::record_of_removal;
+pub use removal::record_of_removal;
 pub use removal::{PendingRemoval, pending_removals};
 pub use reports::VolumeReports;
 pub(crate) use settings::{few_nodes, unfenced};
@@ -63,7 +61,7 @@ use crate::volumes::users::{Users, VolumeUser};
 /// Maximum number of steps for one group in one plan. No chain of steps is so long.
 const STEPS_MAX: usize = 24;
 /// Number of changed objects after which a plan leaves the other groups to the next one, so that an entry stays small.
-const CHANGES_MAX: usize = 512;
+pub const CHANGES_MAX: usize = 512;
 
 /// The result of one call of [`plan`].
 #[derive(Debug, Clone, PartialEq, Eq, Default)]

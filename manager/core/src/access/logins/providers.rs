@@ -14,9 +14,9 @@ use crate::admit::{Admitted, Refusal, RefusalKind};
 use crate::state::{Scratch, State, provider_id};
 
 /// Maximum number of providers. The leader keeps the keys of each, and the login page lists them.
-pub(super) const PROVIDERS_MAX: usize = 32;
+pub const PROVIDERS_MAX: usize = 32;
 /// Maximum number of bindings. Each login compares all of them.
-pub(super) const BINDINGS_MAX: usize = 1000;
+pub const BINDINGS_MAX: usize = 1000;
 /// Maximum length of a provider's name, which begins the names of its users.
 const NAME_MAX: usize = 32;
 /// Maximum length of a URL, a setting or a claim, in bytes. All of them go into the log.
@@ -26,7 +26,8 @@ const ITEMS_MAX: usize = 16;
 /// Maximum size of the root certificates of a provider, in bytes. A root has about 2,000.
 const ROOTS_MAX: usize = 64 * 1024;
 
-pub(super) fn record(id: AccessId, entry: AccessEntry) -> Object {
+/// The object that stores an entry.
+pub fn record(id: AccessId, entry: AccessEntry) -> Object {
     let meta = Meta::default();
     Object::Access(Arc::new(Access { id, meta, entry }))
 }

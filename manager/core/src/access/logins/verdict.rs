@@ -14,11 +14,11 @@ use crate::state::{Scratch, State, spent_id};
 use crate::txn::Txn;
 
 /// Lifetime of the token of a pipeline.
-pub(super) const PIPELINE_LIFETIME: Duration = Duration::from_secs(15 * 60);
+pub const PIPELINE_LIFETIME: Duration = Duration::from_secs(15 * 60);
 /// Lifetime of a person's session. A change of the person's groups holds from the next login on.
 const SESSION_LIFETIME: Duration = Duration::from_secs(12 * 3600);
 /// Maximum number of marks of spent identity tokens. They take about 20 MB.
-pub(super) const MARKS_MAX: usize = 100_000;
+pub const MARKS_MAX: usize = 100_000;
 /// Maximum number of old marks that one exchange removes, so that its log entry stays small.
 const SWEPT_MAX: usize = 64;
 /// How long a mark outlives its identity token, because the clock of the next leader may be behind.

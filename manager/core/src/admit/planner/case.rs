@@ -30,7 +30,7 @@ pub struct ProjectRequest<'a> {
 }
 
 /// The input of each guard.
-pub(super) struct ProjectCase<'a> {
+pub struct ProjectCase<'a> {
     pub(super) state: &'a State,
     pub(super) request: ProjectRequest<'a>,
     /// The source of the last deploy.
@@ -44,7 +44,8 @@ pub(super) struct ProjectCase<'a> {
 }
 
 impl<'a> ProjectCase<'a> {
-    pub(super) fn new(state: &'a State, request: ProjectRequest<'a>) -> Self {
+    /// Collects what the cluster knows about the stack of a request.
+    pub fn new(state: &'a State, request: ProjectRequest<'a>) -> Self {
         Self {
             state,
             request,

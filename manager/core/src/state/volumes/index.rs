@@ -116,7 +116,7 @@ impl State {
     }
 
     /// The records of removed volumes whose files some nodes still have.
-    pub(crate) fn removed_volumes(&self) -> impl Iterator<Item = &Arc<Volume>> {
+    pub fn removed_volumes(&self) -> impl Iterator<Item = &Arc<Volume>> {
         self.removal_records()
             .filter(|v| v.upkeep.deleting.iter().any(|id| self.node(*id).is_some()))
     }
@@ -139,7 +139,7 @@ impl State {
     }
 
     /// Whether any volume has replication.
-    pub(crate) fn has_replication(&self) -> bool {
+    pub fn has_replication(&self) -> bool {
         !self.replication.by_group.is_empty()
     }
 

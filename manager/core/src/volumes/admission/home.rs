@@ -44,7 +44,7 @@ fn left_paths(state: &State, task: &Task) -> Option<String> {
 }
 
 /// Tells what a drain means for the services that have volumes, paths or devices on the node.
-pub(crate) fn drain_warnings(state: &State, node: NodeId, order: UpdateOrder) -> Vec<String> {
+pub fn drain_warnings(state: &State, node: NodeId, order: UpdateOrder) -> Vec<String> {
     let (host, reports) = (host_name(state, node), VolumeReports::new(state.time()));
     let is_here = |name: &String| state.volume(name).is_some_and(|v| v.home == Some(node));
     let warning = |task: &Arc<Task>| {

@@ -338,6 +338,3 @@ pub fn check_sizes(
     }
     Ok(())
 }
-
-#[cfg(test)]
-mod tests;

@@ -105,13 +105,13 @@ pub fn describe(
 }
 
 /// What the list of problems needs to know about a volume.
-pub(crate) struct VolumeCondition<'a> {
+pub struct VolumeCondition<'a> {
     pub(crate) volume: &'a Volume,
     pub(crate) details: VolumeDetails,
     /// Why the services that mount the volume cannot use it.
     pub(crate) blockage: Option<String>,
     /// The command that gives the services the data of a lost home back.
-    pub(crate) remedy: Option<String>,
+    pub remedy: Option<String>,
     /// The service whose other members serve without this volume.
     pub(crate) serving: Option<ServiceId>,
     /// Why its settings do not protect it.
@@ -126,7 +126,7 @@ pub(crate) struct VolumeCondition<'a> {
 
 /// The conditions of the volumes that have replication or a report, and of those in `awaited`. Unlike [`describe`], this does not
 /// read the other volumes, which can be as many as the tasks.
-pub(crate) fn conditions<'a>(
+pub fn conditions<'a>(
     state: &'a State,
     reports: Option<&VolumeReports>,
     awaited: &[&String],

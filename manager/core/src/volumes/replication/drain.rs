@@ -11,9 +11,9 @@ use crate::state::volumes::uses;
 use crate::state::{is_stranded, says_stranded};
 
 /// Maximum number of volumes that leave one node at the same time. A group counts once.
-pub(super) const PARALLEL_MAX: usize = 4;
+pub const PARALLEL_MAX: usize = 4;
 /// Time between a failed move and the next attempt. It doubles with each failure in a row.
-pub(super) const RETRY_FIRST: Duration = Duration::from_secs(10);
+pub const RETRY_FIRST: Duration = Duration::from_secs(10);
 /// The time between two attempts doubles at most this often, to about ten minutes.
 const DOUBLINGS_MAX: usize = 6;
 

@@ -23,7 +23,8 @@ impl Group<'_> {
     ///
     /// # Errors
     /// The reason as one sentence, with the volume and the way out.
-    pub(crate) fn check_node(&self, node: NodeId) -> Result<(), String> {
+    #[doc(hidden)]
+    pub fn check_node(&self, node: NodeId) -> Result<(), String> {
         let refused = |why| format!("volume {} cannot go to {}: {why}", self.name(), self.host(node));
         self.can_become_home(node).map_err(refused)
     }

@@ -51,7 +51,7 @@ pub(super) enum HomeFolder {
 
 /// The volumes of one home that have a common task or service, directly or through other volumes. Its functions change copies of the
 /// volumes.
-pub(crate) struct Group<'a> {
+pub struct Group<'a> {
     pub(super) state: &'a State,
     pub(super) reports: &'a VolumeReports,
     pub(super) now: Timestamp,
@@ -62,14 +62,16 @@ pub(crate) struct Group<'a> {
     pub(super) outsider: Option<String>,
     /// When the group must be looked at again.
     pub(super) wake: Option<Timestamp>,
-    pub(super) effects: Effects,
+    /// What the changes mean beyond the volumes.
+    pub effects: Effects,
 }
 
 /// The parts of a decision besides the new volumes.
 #[derive(Default)]
-pub(super) struct Effects {
+pub struct Effects {
     has_edits: bool,
-    pub(super) stops: Vec<TaskId>,
+    /// The tasks that must stop.
+    pub stops: Vec<TaskId>,
     /// Whether the managers forget the volumes.
     pub(super) deletes: bool,
 }
@@ -87,7 +89,8 @@ impl<'a> Group<'a> {
     ///
     /// # Errors
     /// One sentence if the managers do not know the volume, or if it has the scope `node`.
-    pub(crate) fn of(
+    #[doc(hidden)]
+    pub fn of(
         state: &'a State,
         reports: &'a VolumeReports,
         name: &str,
@@ -108,7 +111,8 @@ impl<'a> Group<'a> {
     ///
     /// # Errors
     /// One sentence if the volume exists, unless a restore has failed to fill it.
-    pub(crate) fn of_new(
+    #[doc(hidden)]
+    pub fn of_new(
         state: &'a State,
         reports: &'a VolumeReports,
         name: &str,
@@ -412,7 +416,7 @@ impl<'a> Group<'a> {
     }
 
     /// Changes each volume.
-    pub(super) fn edit(&mut self, mut change: impl FnMut(&mut Volume)) {
+    pub fn edit(&mut self, mut change: impl FnMut(&mut Volume)) {
         for volume in &mut self.volumes {
             let before = volume.clone();
             change(volume);
@@ -497,7 +501,7 @@ impl<'a> Group<'a> {
     }
 
     /// The state after the changes of a command.
-    pub(crate) fn into_scratch(mut self) -> Scratch {
+    pub fn into_scratch(mut self) -> Scratch {
         self.align();
         let mut scratch = Scratch::new(self.state);
         self.into_decision().store(&mut scratch);

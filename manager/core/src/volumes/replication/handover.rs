@@ -16,15 +16,15 @@ use crate::state::State;
 use crate::state::volumes::{host_name, is_unfilled, next_epoch, uses};
 
 /// Time in which the tasks must have ended, in addition to their grace periods.
-pub(super) const STOPPING_MAX: Duration = Duration::from_secs(120);
+pub const STOPPING_MAX: Duration = Duration::from_secs(120);
 /// Time for the seal and the last pass, in addition to the time for reading all files.
-pub(super) const FINISHING_MAX: Duration = Duration::from_secs(300);
+pub const FINISHING_MAX: Duration = Duration::from_secs(300);
 /// Bytes per second at which a slow disk compares the files in the last pass.
 const READ_RATE: u64 = 20 << 20;
 /// Time for which a new leader waits for reports, before a time limit ends a handover.
 const REPORTS_WAIT: Duration = Duration::from_secs(30);
 /// Time for which a volume stays that a restore has failed to fill, so that clients can read the outcome.
-pub(super) const FAILED_KEPT: Duration = Duration::from_secs(30);
+pub const FAILED_KEPT: Duration = Duration::from_secs(30);
 
 /// Begins a new epoch of a volume on `node`. The contents descend from `moment`, or from nothing that a copy has.
 pub(super) fn change_home(
@@ -147,7 +147,8 @@ impl Group<'_> {
     ///
     /// # Errors
     /// One sentence if other work is in progress, the home cannot give the files, or the node cannot take them.
-    pub(crate) fn begin_move(&mut self, target: Option<NodeId>) -> Result<(u64, NodeId), String> {
+    #[doc(hidden)]
+    pub fn begin_move(&mut self, target: Option<NodeId>) -> Result<(u64, NodeId), String> {
         self.check_no_handover()?;
         self.check_source()?;
         let name = self.name();
@@ -172,7 +173,8 @@ impl Group<'_> {
     ///
     /// # Errors
     /// One sentence if other work is in progress, or the node cannot take the volumes.
-    pub(crate) fn begin_restore(
+    #[doc(hidden)]
+    pub fn begin_restore(
         &mut self,
         sources: &BTreeMap<String, RestoreSource>,
         target: Option<NodeId>,
@@ -229,7 +231,8 @@ impl Group<'_> {
     ///
     /// # Errors
     /// One sentence if there is none.
-    pub(crate) fn cancel(&mut self) -> Result<Handover, String> {
+    #[doc(hidden)]
+    pub fn cancel(&mut self) -> Result<Handover, String> {
         let name = self.name();
         let none = || {
             if self.way_back().is_some() {
@@ -265,7 +268,7 @@ impl Group<'_> {
     }
 
     /// Ends the handover, and leaves the home in charge.
-    pub(super) fn abort(&mut self, why: &str) {
+    pub fn abort(&mut self, why: &str) {
         let Some(handover) = self.handover().cloned() else {
             return;
         };

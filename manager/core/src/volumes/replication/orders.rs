@@ -14,9 +14,9 @@ use super::group::Group;
 use crate::clocks::calendar::CalendarOffset;
 
 /// Time between a failed backup and the next attempt, if the volume has a schedule. It doubles with each failure in a row.
-pub(super) const RETRY_FIRST: Duration = Duration::from_secs(120);
+pub const RETRY_FIRST: Duration = Duration::from_secs(120);
 /// Number of further attempts after a failed backup. After them, only the schedule starts backups.
-pub(super) const RETRIES_MAX: usize = 4;
+pub const RETRIES_MAX: usize = 4;
 /// Time by which the calendar must go back before a schedule follows it. The clocks of two leaders differ by less, so a change of the
 /// leader repeats no backup.
 pub(super) const SET_BACK_MIN: Duration = Duration::from_secs(300);
@@ -128,7 +128,8 @@ impl Group<'_> {
     ///
     /// # Errors
     /// One sentence if the node cannot do the work, or has too much of it.
-    pub(crate) fn add_order(
+    #[doc(hidden)]
+    pub fn add_order(
         &mut self,
         kind: WorkKind,
         id: &str,
@@ -171,7 +172,8 @@ impl Group<'_> {
     ///
     /// # Errors
     /// As for [`Self::add_order`].
-    pub(crate) fn order_backup_by_hand(&mut self) -> Result<(u64, String), String> {
+    #[doc(hidden)]
+    pub fn order_backup_by_hand(&mut self) -> Result<(u64, String), String> {
         let (number, id) = self.add_order(WorkKind::Backup, "", None)?;
         let has_schedule = self
             .volumes
@@ -231,7 +233,7 @@ impl Group<'_> {
     }
 
     /// Ends all orders of these kinds with an error, and returns the oldest. That says nothing about the stored backups.
-    pub(crate) fn fail_orders(&mut self, kinds: &[WorkKind], error: &str) -> Option<VolumeOrder> {
+    pub fn fail_orders(&mut self, kinds: &[WorkKind], error: &str) -> Option<VolumeOrder> {
         let mut orders = self.orders();
         orders.retain(|order| kinds.contains(&order.kind));
         let known = BTreeMap::from_iter(

@@ -46,7 +46,7 @@ fn may_still_run(user: &str) -> String {
 }
 
 /// Whether a folder that got its epoch at `start` is ahead of a volume. One of an earlier volume with the same name does not count.
-pub(super) fn may_have_missed(volume: &Volume, start: Moment) -> bool {
+pub fn may_have_missed(volume: &Volume, start: Moment) -> bool {
     (volume.scope, volume.role) == (VolumeScope::Cluster, VolumeRole::Home)
         && start.epoch > volume.epoch
         && start.at > volume.meta.created_at
@@ -198,7 +198,8 @@ impl Group<'_> {
     ///
     /// # Errors
     /// One sentence with the way out if the home is not lost, or if no node that is up has a consistent copy.
-    pub(crate) fn best_copy(&self, node: Option<NodeId>) -> Result<BestCopy, String> {
+    #[doc(hidden)]
+    pub fn best_copy(&self, node: Option<NodeId>) -> Result<BestCopy, String> {
         let name = self.name();
         if self.loss_of_home().is_none() && !self.volumes.iter().any(|v| self.is_unreadable_and_idle(v)) {
             return Err(match self.home() {
@@ -338,7 +339,7 @@ impl Group<'_> {
     }
 
     /// Makes a result of [`Self::best_copy`] the home, as a promotion or a failover. Returns the number of the work.
-    pub(crate) fn promote(&mut self, copy: &BestCopy, kind: WorkKind, is_unverified: bool) -> u64 {
+    pub fn promote(&mut self, copy: &BestCopy, kind: WorkKind, is_unverified: bool) -> u64 {
         self.abort("the volume's node was lost");
         self.fail_orders_of_home("the volume's node was lost");
         let (number, now, state, reports) = (self.take_number(), self.now, self.state, self.reports);
@@ -535,7 +536,7 @@ impl Group<'_> {
 
     /// Takes over an epoch that the managers have missed, as after `--force-new-cluster`. A home with an older folder then counts as
     /// emptied: it starts no task, and serves no standby. A node that is only ahead of this state reports another version.
-    pub(super) fn accept_missed_epoch(&mut self) {
+    pub fn accept_missed_epoch(&mut self) {
         if self.loss_of_home() == Some(HomeLoss::Removed) || self.handover().is_some() {
             return;
         }
@@ -606,7 +607,7 @@ impl Group<'_> {
     }
 
     /// The name of a volume, and a node other than its home that has the folder of its epoch: see [`Self::accept_missed_epoch`].
-    pub(super) fn later_home(&self) -> Option<(&str, NodeId)> {
+    pub fn later_home(&self) -> Option<(&str, NodeId)> {
         self.state.node(self.home()?)?;
         self.volumes.iter().find_map(|volume| {
             let node = volume.upkeep.other_nodes().find(|node| {

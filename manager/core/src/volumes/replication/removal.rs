@@ -30,7 +30,7 @@ pub struct PendingRemoval {
 }
 
 /// The record that a volume leaves; `None` if no node has files of it. A folder that only has the same name stays.
-pub(crate) fn record_of_removal(state: &State, reports: &VolumeReports, volume: &Volume) -> Option<Volume> {
+pub fn record_of_removal(state: &State, reports: &VolumeReports, volume: &Volume) -> Option<Volume> {
     let name = &volume.name;
     let has_no_folder = |node: NodeId| {
         (reports.get(node, name)).is_some_and(|report| report.folder == FolderState::Missing)

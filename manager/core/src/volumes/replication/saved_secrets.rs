@@ -26,7 +26,7 @@ pub(crate) fn fitting<'a>(all: impl Iterator<Item = &'a SecretSpec>) -> usize {
 }
 
 /// The values in use and the earlier ones for a backup, and a warning if it lacks some in use.
-pub(super) fn choose(state: &State, volume: &Volume) -> ([Vec<Arc<Secret>>; 2], Option<String>) {
+pub fn choose(state: &State, volume: &Volume) -> ([Vec<Arc<Secret>>; 2], Option<String>) {
     let name = &volume.name;
     let key = volume
         .backup()

@@ -186,7 +186,8 @@ impl<'a> Group<'a> {
     ///
     /// # Errors
     /// One sentence if a service sets them.
-    pub(crate) fn set_protection(&mut self, name: &str, protection: Protection) -> Result<(), String> {
+    #[doc(hidden)]
+    pub fn set_protection(&mut self, name: &str, protection: Protection) -> Result<(), String> {
         let shared = (protection.standby, protection.max_pause);
         let changes_shared = shared != strictest(self.volumes.iter().map(|v| &v.upkeep.protection));
         for user in &self.users {

@@ -45,7 +45,7 @@ impl Group<'_> {
     }
 
     /// Whether a move must not stop the tasks now. The group is planned again when the wait ends.
-    pub(super) fn waits_for_budget(&mut self) -> bool {
+    pub fn waits_for_budget(&mut self) -> bool {
         self.own_refusal()
             .is_some_and(|(_, until)| until.is_none_or(|at| !self.has_come(at)))
     }

@@ -11,7 +11,7 @@ use super::orders::SET_BACK_MIN;
 /// The ID of the order for the standbys. A group has one such order at a time.
 const STANDBYS: &str = "standbys";
 /// A verification waits so long for a standby that has no consistent copy and receives none.
-pub(super) const MENDING_PATIENCE: Duration = Duration::from_secs(60);
+pub const MENDING_PATIENCE: Duration = Duration::from_secs(60);
 
 fn next_read_back(volume: &Volume, after: Timestamp) -> Option<Timestamp> {
     volume.backup()?.next_read_back(after)
@@ -22,7 +22,8 @@ impl Group<'_> {
     ///
     /// # Errors
     /// One sentence if there is no standby, or if the group is busy.
-    pub(crate) fn order_verification(&mut self, name: &str) -> Result<u64, String> {
+    #[doc(hidden)]
+    pub fn order_verification(&mut self, name: &str) -> Result<u64, String> {
         if self.first().upkeep.standbys.is_empty() {
             return Err(format!(
                 "volume {name} has no standby: set standby.copies, or verify a backup with --backup"
@@ -36,7 +37,8 @@ impl Group<'_> {
     ///
     /// # Errors
     /// Those of [`Self::add_order`].
-    pub(crate) fn order_read_back(&mut self, name: &str, id: &str) -> Result<u64, String> {
+    #[doc(hidden)]
+    pub fn order_read_back(&mut self, name: &str, id: &str) -> Result<u64, String> {
         let (number, _) = self.add_order(WorkKind::ReadBack, id, None)?;
         // Each volume has a repository of its own.
         self.edit(|v| {

@@ -16,9 +16,9 @@ use crate::state::volumes::is_failed_move;
 const WATCH: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(60)];
 /// Time in which the program of a task must have begun on the new home. From then on, its health check sets the limit. A
 /// readiness check ends no task, so it must succeed within this time too.
-pub(super) const START_MAX: Duration = Duration::from_secs(600);
+pub const START_MAX: Duration = Duration::from_secs(600);
 /// Time between a failed return to the old home and the next attempt.
-pub(super) const RETURN_AGAIN: Duration = Duration::from_secs(30);
+pub const RETURN_AGAIN: Duration = Duration::from_secs(30);
 
 impl Group<'_> {
     pub(super) fn way_back(&self) -> Option<&WayBack> {
@@ -223,7 +223,7 @@ impl Group<'_> {
     }
 
     /// Takes back a move whose services do not run on the target yet. Returns the number of the move, and the old home.
-    pub(crate) fn turn_back(&mut self) -> Option<(u64, NodeId)> {
+    pub fn turn_back(&mut self) -> Option<(u64, NodeId)> {
         let back = self.way_back().filter(|_| self.handover().is_none())?.clone();
         if self.is_arriving()
             || self.watches_restore()

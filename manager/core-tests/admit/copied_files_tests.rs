@@ -1,0 +1,615 @@
+//! Tests of `admit::copied_files`.
+
+use std::sync::Arc;
+
+use manager_core::admit::{Switch, deploy_stack, keep_named_copies, switch_with_copies};
+use manager_core::orchestrate::copied_mounts::copy_renewal;
+use manager_core::txn::Action;
+use model::ConfigId;
+use model::access::{Rights, Role};
+use model::object::{CopyRenewal, Kind, Object};
+use model::spec::{
+    ConfigRef, ConfigSpec, ContainerSpec, FileTarget, Labels, Mount, MountKind, PROJECT_FILE_LABEL, Reading,
+    STACK_LABEL, StackOrigin, StackSource, StackSpec, TmpfsMount,
+};
+
+use crate::orchestrate::tests::{Sim, spec};
+
+/// A project in `folder` that mounts `source` at `/conf`. Each word of `files` is `NAME=CONTENT`.
+fn project(folder: &str, image: &str, source: &str, files: &str) -> StackSpec {
+    let (mut web, mut configs) = (spec(image, 1), Vec::new());
+    web.task.available_at_start = true;
+    web.task.container.mounts.push(Mount {
+        kind: MountKind::Tmpfs(TmpfsMount::default()),
+        target: "/conf".into(),
+        read_only: true,
+    });
+    for (file, data) in files.split(' ').filter_map(|word| word.split_once('=')) {
+        let name = format!("st_{source}-{file}");
+        let target = FileTarget {
+            name: format!("/conf/{file}"),
+            uid: 0,
+            gid: 0,
+            mode: 0o444,
+        };
+        web.task.container.configs.push(ConfigRef {
+            id: ConfigId::NIL,
+            name: name.clone(),
+            target,
+        });
+        let labels = Labels::from([
+            (STACK_LABEL.into(), "st".into()),
+            (PROJECT_FILE_LABEL.into(), format!("{source}/{file}")),
+        ]);
+        configs.push(ConfigSpec {
+            name,
+            labels,
+            data: data.into(),
+            ..ConfigSpec::default()
+        });
+    }
+    let source = StackSource {
+        origin: StackOrigin::Outside {
+            host: "laptop".into(),
+        },
+        folder: folder.into(),
+        ..StackSource::default()
+    };
+    StackSpec {
+        namespace: "st".into(),
+        reading: Reading::Compose,
+        source: Some(Arc::new(source)),
+        services: vec![web],
+        configs,
+        ..StackSpec::default()
+    }
+}
+
+fn deploy(sim: &mut Sim, stack: StackSpec) {
+    let made = deploy_stack(&sim.state, stack, false, sim.now, &mut sim.ids);
+    sim.admit(made);
+    sim.run(30);
+}
+
+#[test]
+fn create_stops_no_service_for_an_edited_file() {
+    for (image, source, runs) in [
+        ("v1", "conf", true),
+        ("v2", "conf", false),
+        ("v1", "other", false),
+    ] {
+        let (mut sim, mut edited) = (Sim::new(2), project("/st", image, source, "a=3 c=4"));
+        deploy(&mut sim, project("/st", "v1", "conf", "a=1 b=2"));
+        let first = sim.running()[0].id;
+        edited.starts.get_or_insert_default().stops_changed = true;
+        deploy(&mut sim, edited);
+        assert_eq!(
+            sim.running().first().map(|task| task.id),
+            runs.then_some(first),
+            "{image} {source}"
+        );
+    }
+}
+
+#[test]
+fn a_deploy_that_only_starts_a_service_renews_its_copies_or_warns() {
+    for row @ (switch, folder, files, content, warns) in [
+        (Switch::Stop, "/st", "a=3 b=2", "32", false),
+        (Switch::Stop, "/st", "a=1 b=2", "12", false),
+        (Switch::Stop, "/st", "a=3 b=2 c=4", "12", true),
+        (Switch::Stop, "/st", "a=3", "12", true),
+        (Switch::Stop, "/clone", "a=3 b=2", "12", true),
+        (Switch::Start, "/st", "a=3 b=2", "12", false),
+    ] {
+        let (mut sim, names) = (Sim::new(2), ["web".to_owned()]);
+        deploy(&mut sim, on_node("/st", "v1", "a=1 b=2", Some(0)));
+        let made = manager_core::admit::switch_services(&sim.state, &names, switch, sim.now);
+        sim.admit(made);
+        sim.run(30);
+        let said = only_start(&mut sim, on_node(folder, "v1", files, Some(0)));
+        assert_eq!(stored(&sim), content.as_bytes(), "{row:?}");
+        assert_eq!(said.contains("earlier copy of ./conf"), warns, "{row:?}");
+        assert_eq!(
+            sim.running()[0].files_from.is_some(),
+            switch == Switch::Stop,
+            "{row:?}"
+        );
+        assert!(renewal(&sim).unwrap().taken_back.is_empty(), "{row:?}");
+    }
+}
+
+#[test]
+fn a_deploy_that_only_starts_a_failed_version_keeps_the_target_of_a_rollback() {
+    let mut sim = Sim::new(2);
+    deploy(&mut sim, on_node("/st", "v1", "a=1", Some(0)));
+    let mut broken = on_node("/st", "broken", "a=1", Some(0));
+    broken.services[0].task.restart.condition = model::spec::RestartCondition::None;
+    deploy(&mut sim, broken);
+    assert!(sim.web().is_between_specs());
+    let said = only_start(&mut sim, on_node("/st", "broken", "a=2", Some(0)));
+    let previous = sim.web().previous_spec.clone().unwrap();
+    assert_eq!(previous.task.container.image, "v1");
+    assert!(said.contains("earlier copy of ./conf"), "{said}");
+}
+
+/// Deploys as `up --no-recreate` does, and returns the warnings.
+fn only_start(sim: &mut Sim, mut sent: StackSpec) -> String {
+    let names = Vec::from_iter(sent.services.drain(..).map(|spec| spec.name));
+    let starts = sent.starts.get_or_insert_default();
+    (starts.kept, starts.started) = (names.clone(), names);
+    let made = deploy_stack(&sim.state, sent, false, sim.now, &mut sim.ids);
+    let said = sim.admit(made).warnings.concat();
+    sim.run(30);
+    said
+}
+
+fn on_node(folder: &str, image: &str, files: &str, trusted_owner: Option<u32>) -> StackSpec {
+    let mut stack = project(folder, image, "conf", files);
+    let source = Arc::make_mut(stack.source.as_mut().unwrap());
+    source.origin = StackOrigin::Node {
+        id: model::NodeId(1),
+        host: "one".into(),
+    };
+    source.trusted_owner = trusted_owner;
+    stack
+}
+
+fn renewal(sim: &Sim) -> Option<CopyRenewal> {
+    copy_renewal(&sim.state, sim.state.services().next().unwrap())
+}
+
+#[test]
+fn a_node_reads_only_what_an_administrator_has_named() {
+    for row @ (first, second, folder, image, wanted) in [
+        (None, Some(0), "/st", "v1", Some("/st conf /conf")),
+        (Some(0), Some(0), "/clone", "v1", Some("/st conf /conf")),
+        (Some(0), None, "/st", "v2", None),
+        (None, None, "/st", "v1", None),
+    ] {
+        let mut sim = Sim::new(2);
+        deploy(&mut sim, on_node("/st", "v1", "a=1", first));
+        let task = sim.running()[0].id;
+        deploy(&mut sim, on_node(folder, image, "a=1", second));
+        let found = renewal(&sim).map(|own| own.origin);
+        let found =
+            found.map(|own| format!("{} {} {}", own.folder, own.paths[0].source, own.paths[0].target));
+        assert_eq!(found.as_deref(), wanted, "{row:?}");
+        assert_eq!(sim.running()[0].id == task, image == "v1", "{row:?}");
+    }
+}
+
+/// Stores `files` as the folder `/conf`. Returns whether the leader takes them.
+fn store(sim: &mut Sim, node: model::NodeId, files: &str, is_signalled: bool) -> bool {
+    let (task, words) = (
+        sim.running()[0].clone(),
+        files.split(' ').filter_map(|word| word.split_once('=')),
+    );
+    let files = words.map(|(name, data)| model::object::RenewedFile {
+        target: format!("/conf/{name}"),
+        data: data.into(),
+        uid: 0,
+        gid: 0,
+        mode: 0o444,
+    });
+    let copy = model::object::RenewedCopy {
+        service: task.service,
+        revision: task.spec_version,
+        path: renewal(sim).unwrap().origin.paths.remove(0),
+        files: files.collect(),
+        is_signalled,
+    };
+    let made = manager_core::admit::store_copy(&sim.state, node, &copy, sim.now, &mut sim.ids);
+    let is_taken = made.is_ok();
+    if is_taken {
+        sim.admit(made);
+        sim.run(30);
+    }
+    is_taken
+}
+
+#[test]
+fn a_renewal_is_stored_without_a_new_task() {
+    for row @ (node, files, is_signalled, content, next, stays) in [
+        (1, "a=3 b=2", true, "32", "a=3 b=2", true),
+        (1, "a=3 b=2", false, "32", "a=3 b=2", false),
+        (1, "a=3 c=4", true, "34", "a=1 b=2", false),
+        (1, "a=3 b=2", false, "32", "a=1 b=2", false),
+        (1, "a=1", false, "1", "a=1", false),
+        (2, "a=3 b=2", true, "12", "a=1 b=2", true),
+        (1, "a=3 ../c=4", true, "12", "a=1 b=2", true),
+        (1, "", true, "12", "a=1 b=2", true),
+    ] {
+        let mut sim = Sim::new(2);
+        deploy(&mut sim, on_node("/st", "v1", "a=1 b=2", Some(0)));
+        let seen = |sim: &Sim| (sim.running()[0].id, sim.state.stack("st").unwrap().history.len());
+        let first = seen(&sim);
+        assert_eq!(
+            store(&mut sim, model::NodeId(node), files, is_signalled),
+            content != "12",
+            "{row:?}"
+        );
+        assert_eq!(stored(&sim), content.as_bytes(), "{row:?}");
+        let steps = usize::from(is_signalled && content != "12");
+        assert_eq!(seen(&sim), (first.0, first.1 + steps), "{row:?}");
+        assert!(renewal(&sim).unwrap().taken_back.is_empty(), "{row:?}");
+        deploy(&mut sim, on_node("/st", "v1", next, Some(0)));
+        assert_eq!(sim.running()[0].id == first.0, stays, "{row:?}");
+    }
+}
+
+#[test]
+fn only_a_deploy_of_its_file_ends_a_replaced_value() {
+    for role in [Role::Admin, Role::Deploy] {
+        let (mut sim, sent) = (Sim::new(2), |files: &str| on_node("/st", "v1", files, Some(0)));
+        deploy(&mut sim, sent("a=1 b=2"));
+        let request = manager_core::admit::FileReplacement {
+            kind: Kind::Config,
+            reference: "st_conf-a",
+            version: None,
+            data: Some(b"9".as_slice()),
+            rights: &Rights::everywhere(role),
+            confine: &|_| Ok(()),
+        };
+        let made = manager_core::admit::replace_file(&sim.state, &request, sim.now, &mut sim.ids);
+        sim.admit(made);
+        sim.run(30);
+        for (files, wanted) in [("a=1 b=2", b"92"), ("a=1 b=3", b"93")] {
+            assert!(renewal(&sim).unwrap().origin.paths.is_empty());
+            let names = ["web".to_owned()];
+            let made = switch_with_copies(
+                &sim.state,
+                &names,
+                Switch::Restart,
+                None,
+                &sent(files),
+                sim.now,
+                &mut sim.ids,
+            );
+            assert_eq!(sim.admit(made).warnings.concat(), "");
+            sim.run(30);
+            assert_eq!(stored(&sim), wanted);
+        }
+        let run = deploy_stack(&sim.state, with_run("a=1 b=3"), false, sim.now, &mut sim.ids);
+        assert!(
+            !run.unwrap()
+                .txn
+                .actions
+                .iter()
+                .any(|own| matches!(own, Action::Put(Object::Config(file)) if file.spec.data == b"1"))
+        );
+        deploy(&mut sim, sent("a=9 b=3"));
+        assert_eq!(renewal(&sim).unwrap().origin.paths.len(), 1);
+    }
+}
+
+#[test]
+fn a_job_gets_a_replaced_value_when_it_runs_again() {
+    let (mut sim, mut sent) = (Sim::new(2), on_node("/st", "v1", "a=1", Some(0)));
+    sent.services[0].mode = model::spec::ServiceMode::GlobalJob;
+    sent.services[0].task.restart.condition = model::spec::RestartCondition::OnFailure;
+    deploy(&mut sim, sent.clone());
+    let request = manager_core::admit::FileReplacement {
+        kind: Kind::Config,
+        reference: "st_conf-a",
+        version: None,
+        data: Some(b"9".as_slice()),
+        rights: &Rights::everywhere(Role::Admin),
+        confine: &|_| Ok(()),
+    };
+    let made = manager_core::admit::replace_file(&sim.state, &request, sim.now, &mut sim.ids);
+    sim.admit(made);
+    for (switch, wanted) in [(Switch::Stop, b"1"), (Switch::Start, b"9")] {
+        let names = ["web".to_owned()];
+        let made = switch_with_copies(&sim.state, &names, switch, None, &sent, sim.now, &mut sim.ids);
+        sim.admit(made);
+        sim.run(30);
+        let id = sim.web().spec.task.configs().next().unwrap().id;
+        assert_eq!(sim.state.config(id).unwrap().spec.data, wanted);
+    }
+}
+
+/// The deploy of `compose run` for a service that needs `web`.
+fn with_run(files: &str) -> StackSpec {
+    let mut stack = on_node("/st", "v1", files, Some(0));
+    let mut job = stack.services[0].clone();
+    job.name = "bot-run".into();
+    job.mode = model::spec::ServiceMode::ReplicatedJob {
+        completions: 1,
+        max_concurrent: 1,
+    };
+    job.task.restart.condition = model::spec::RestartCondition::None;
+    job.labels.insert(model::spec::ONE_OFF_LABEL.into(), "bot".into());
+    stack.services.push(job);
+    stack.starts.get_or_insert_default().kept.push("bot".into());
+    stack
+}
+
+fn edited_by_exec() -> Sim {
+    let mut sim = Sim::new(2);
+    deploy(&mut sim, on_node("/st", "v1", "a=1 b=2", Some(0)));
+    assert!(store(&mut sim, model::NodeId(1), "a=1 b=3", false));
+    sim
+}
+
+#[test]
+fn a_run_replaces_no_dependency_for_a_file_that_it_has() {
+    for (files, stays) in [("a=1 b=3", true), ("a=1 b=4", false)] {
+        let mut sim = edited_by_exec();
+        let first = sim.web().spec_version;
+        deploy(&mut sim, with_run(files));
+        assert_eq!(sim.web().spec_version == first, stays, "{files}");
+    }
+}
+
+#[test]
+fn signals_after_an_exec_make_one_revision() {
+    let mut sim = edited_by_exec();
+    for _ in 0..2 {
+        assert!(store(&mut sim, model::NodeId(1), "a=1 b=3", true));
+        assert_eq!(sim.state.stack("st").unwrap().history.len(), 2);
+    }
+    let back = manager_core::admit::rollback_stack(&sim.state, "st", None, sim.now, &mut sim.ids);
+    sim.admit(back);
+    sim.run(30);
+    assert_eq!(stored(&sim), b"12");
+}
+
+fn stored(sim: &Sim) -> Vec<u8> {
+    let task = sim.running()[0].clone();
+    let files = task.spec.configs().map(|file| sim.state.config(file.id).unwrap());
+    files.flat_map(|file| file.spec.data.clone()).collect()
+}
+
+#[test]
+fn a_rollback_takes_back_the_edit_that_the_last_step_has_loaded() {
+    for row @ (files, is_signalled, image, is_of_stack, wanted) in [
+        ("a=3 b=2", false, "v1", true, "12"),
+        ("a=3 b=2", false, "v1", false, "12"),
+        ("a=1 c=4", false, "v1", true, "12"),
+        ("a=3 b=2", true, "v1", true, "12"),
+        ("a=3 b=2", true, "v2", true, "32"),
+        ("a=3 b=2", true, "v2", false, "32"),
+    ] {
+        let mut sim = Sim::new(2);
+        deploy(&mut sim, on_node("/st", "v1", "a=1 b=2", Some(0)));
+        assert!(store(&mut sim, model::NodeId(1), files, is_signalled));
+        deploy(&mut sim, on_node("/st", image, files, Some(0)));
+        let back = if is_of_stack {
+            manager_core::admit::rollback_stack(&sim.state, "st", None, sim.now, &mut sim.ids)
+        } else {
+            manager_core::admit::rollback_service(&sim.state, "web", None, None, sim.now)
+        };
+        sim.admit(back);
+        sim.run(30);
+        assert_eq!(stored(&sim), wanted.as_bytes(), "{row:?}");
+        assert_eq!(
+            renewal(&sim).unwrap().taken_back.is_empty(),
+            wanted != "12",
+            "{row:?}"
+        );
+    }
+}
+
+fn update(sim: &mut Sim, role: Role, edit: impl FnOnce(&mut ContainerSpec)) {
+    let mut spec = (*sim.state.services().next().unwrap().spec).clone();
+    edit(&mut spec.task.container);
+    let made = manager_core::admit::update_service(&sim.state, "web", None, spec, sim.now);
+    let made = made.map(|made| keep_named_copies(&sim.state, &Rights::everywhere(role), made));
+    sim.admit(made);
+}
+
+#[test]
+fn only_updates_of_an_administrator_keep_the_paths() {
+    for (role, wanted) in [(Role::Admin, [Some(1), Some(0)]), (Role::Deploy, [None, None])] {
+        let mut sim = Sim::new(2);
+        deploy(&mut sim, on_node("/st", "v1", "a=1", Some(0)));
+        update(&mut sim, role, |own| own.image = "v2".into());
+        let first = renewal(&sim);
+        update(&mut sim, Role::Admin, |own| own.configs.clear());
+        assert_eq!(
+            [first, renewal(&sim)].map(|own| Some(own?.origin.paths.len())),
+            wanted
+        );
+    }
+}
+
+#[test]
+fn a_deploy_names_the_new_copies_that_no_node_renews() {
+    let mut sim = Sim::new(2);
+    for row @ (image, files, owner, is_told) in [
+        ("v1", "a=1", None, true),
+        ("v2", "a=1", None, false),
+        ("v2", "a=2", None, true),
+        ("v2", "a=3", Some(0), false),
+        ("v3", "a=3", None, true),
+    ] {
+        let stack = on_node("/st", image, files, owner);
+        let made = deploy_stack(&sim.state, stack, false, sim.now, &mut sim.ids);
+        let said = sim.admit(made).warnings.concat();
+        assert_eq!(
+            said.contains("./conf, which `docker restart`"),
+            is_told,
+            "{row:?}"
+        );
+        sim.run(30);
+    }
+}
+
+#[test]
+fn a_copied_folder_is_told_once_and_a_restart_holds_nothing() {
+    let mut sim = Sim::new(2);
+    for (files, is_told) in [("a=1", true), ("a=2", false)] {
+        let stack = on_node("/st", "v1", files, Some(0));
+        let made = deploy_stack(&sim.state, stack, false, sim.now, &mut sim.ids);
+        let said = sim.admit(made).warnings.concat();
+        assert_eq!(said.contains("a copy of ./conf"), is_told, "{said}");
+        sim.run(30);
+    }
+    let (names, sent) = (["web".to_owned()], on_node("/st", "v1", "a=3", Some(0)));
+    let made = switch_with_copies(
+        &sim.state,
+        &names,
+        Switch::Restart,
+        None,
+        &sent,
+        sim.now,
+        &mut sim.ids,
+    );
+    sim.admit(made);
+    assert!(renewal(&sim).unwrap().taken_back.is_empty());
+}
+
+#[test]
+fn a_rollback_to_a_version_of_an_administrator_holds_only_what_it_takes_back() {
+    for row @ (owner, source, image, files, wanted) in [
+        (Some(0), "conf", "v1", "a=2 b=1", Some("1 /conf/a")),
+        (Some(0), "conf", "v2", "a=1 c=1", Some("1 /conf/b /conf/c")),
+        (Some(0), "conf", "v2", "a=1 b=1", Some("1 ")),
+        (Some(0), "other", "v2", "a=1 b=1", Some("0")),
+        (None, "conf", "v2", "a=1 b=1", None),
+    ] {
+        let (mut sim, mut first) = (Sim::new(2), project("/st", "v1", source, "a=1 b=1"));
+        first.source = on_node("/st", "v1", "", owner).source;
+        deploy(&mut sim, first);
+        deploy(&mut sim, on_node("/st", image, files, Some(0)));
+        let now = sim.now;
+        let made = manager_core::admit::rollback_service(&sim.state, "web", None, None, now);
+        sim.admit(made);
+        for next in ["v3", "v4"] {
+            let found = renewal(&sim).map(|own| {
+                let held = Vec::from_iter(own.taken_back.iter().map(|file| file.target.as_str()));
+                assert!(held.is_empty() || own.stored_at >= Some(now), "{row:?}");
+                match own.origin.paths.len() {
+                    0 => "0".to_owned(),
+                    paths => format!("{paths} {}", held.join(" ")),
+                }
+            });
+            assert_eq!(found.as_deref(), wanted, "{row:?} before {next}");
+            update(&mut sim, Role::Admin, |own| own.image = next.into());
+        }
+    }
+}
+
+#[test]
+fn a_deploy_of_other_services_leaves_the_copies_to_their_folder() {
+    for (files, changes_origin, folder) in [
+        ("", false, "/st"),
+        ("a=1", false, "/st"),
+        ("a=2", false, "/clone"),
+        ("", true, "/clone"),
+    ] {
+        let (mut sim, mut part) = (Sim::new(2), project("/clone", "v1", "conf", files));
+        part.services[0].name = "app".into();
+        part.starts.get_or_insert_default().kept.push("web".into());
+        part.changes_origin = changes_origin;
+        for stack in [project("/st", "v1", "conf", "a=1"), part] {
+            let made = deploy_stack(&sim.state, stack, false, sim.now, &mut sim.ids);
+            sim.admit(made);
+        }
+        assert_eq!(
+            sim.state.stack("st").unwrap().source().unwrap().folder,
+            folder,
+            "{files}"
+        );
+    }
+}
+
+#[test]
+fn a_start_renews_only_the_copies_and_only_from_their_origin() {
+    use Switch::{DropFiles, Restart, Start, Stop};
+    let edited = |folder, source| project(folder, "v2", source, "a=3 c=4");
+    let mut grown = project("/st", "v1", "conf", "");
+    grown.services[0].task.container.mounts[0].kind = MountKind::Bind {
+        source: "/st/conf".into(),
+        propagation: String::new(),
+        non_recursive: false,
+        create_source: false,
+    };
+    for (switches, sent, content, continues, warning) in [
+        (vec![Restart], edited("/st", "conf"), "34", true, ""),
+        (vec![Stop, Start], edited("/st", "conf"), "34", true, ""),
+        (
+            vec![Stop, DropFiles, Start],
+            edited("/st", "conf"),
+            "34",
+            false,
+            "",
+        ),
+        (
+            vec![Start],
+            edited("/st", "conf"),
+            "12",
+            false,
+            "earlier copy of ./conf",
+        ),
+        (
+            vec![Restart],
+            edited("/clone", "conf"),
+            "12",
+            true,
+            "in laptop:/st",
+        ),
+        (
+            vec![Restart],
+            project("/clone", "v1", "conf", "a=1 b=2"),
+            "12",
+            true,
+            "",
+        ),
+        (
+            vec![Restart],
+            edited("/st", "other"),
+            "12",
+            true,
+            "in another way",
+        ),
+        (
+            vec![Restart],
+            StackSpec::default(),
+            "12",
+            true,
+            "may have an earlier copy of ./conf: this command has not read the project in laptop:/st",
+        ),
+        (vec![Start], grown.clone(), "12", false, "too large"),
+        (vec![Restart], grown, "12", true, "too large"),
+    ] {
+        let (mut sim, mut said) = (Sim::new(2), String::new());
+        let made = deploy_stack(
+            &sim.state,
+            project("/st", "v1", "conf", "a=1 b=2"),
+            false,
+            sim.now,
+            &mut sim.ids,
+        );
+        sim.admit(made);
+        sim.run(30);
+        for switch in &switches {
+            let made = switch_with_copies(
+                &sim.state,
+                &["web".to_owned()],
+                *switch,
+                None,
+                &sent,
+                sim.now,
+                &mut sim.ids,
+            );
+            said = sim.admit(made).warnings.concat();
+            sim.run(30);
+        }
+        let (task, row) = (
+            sim.running()[0].clone(),
+            format!("{switches:?} {warning}: {said}"),
+        );
+        let found = task
+            .spec
+            .configs()
+            .flat_map(|file| sim.state.config(file.id).unwrap().spec.data.clone());
+        assert_eq!(Vec::from_iter(found), content.as_bytes(), "{row}");
+        assert_eq!(task.spec.container.image, "v1", "{row}");
+        assert_eq!(task.files_from.is_some(), continues, "{row}");
+        assert!(
+            said.contains(warning) && said.is_empty() == warning.is_empty(),
+            "{row}"
+        );
+    }
+}

@@ -1,0 +1,330 @@
+//! Tests of the rules for a cluster in which two releases run.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use manager_core::admit::{self, Admitted, Refusal};
+use manager_core::txn::{Action, Change, Txn};
+use manager_core::upgrade::{
+    ManagerAnswer, OldStateView, UpgradeStep, advice, check_client, check_join, check_node, check_wanted,
+    check_write, ends_way_back, next_step,
+};
+use model::object::{
+    Access, AccessEntry, Availability, Cluster, Key, Meta, Node, NodeRole, NodeState, Object, Token,
+    TokenKind, Volume,
+};
+use model::spec::{ServiceMode, ServiceSpec};
+use model::{AccessId, Level, NodeId, Timestamp};
+
+use crate::orchestrate::tests::{Sim, image, node, spec};
+
+fn edit_node(sim: &mut Sim, id: u128, edit: impl FnOnce(&mut Node)) {
+    let mut node = (**sim.state.node(NodeId(id)).unwrap()).clone();
+    edit(&mut node);
+    sim.commit(txn_of(Action::Put(Object::Node(node.into()))));
+}
+
+fn txn_of(action: Action) -> Txn {
+    Txn {
+        expect: Vec::new(),
+        actions: vec![action],
+    }
+}
+
+/// A cluster of the level `stored`, whose nodes have registered with the programs of these levels.
+fn cluster(stored: u32, programs: &[u32]) -> Sim {
+    let mut sim = Sim::new(programs.len() as u128);
+    for (id, level) in (1..).zip(programs) {
+        edit_node(&mut sim, id, |node| node.description.level = Level::new(*level));
+    }
+    sim.write_at(Level::new(stored));
+    sim
+}
+
+/// The view of the leader n1. Each other voter is `n` (new), `o` (older), `l` (older, and lags) or `-` (silent).
+fn view(voters: &str, seconds: u64) -> OldStateView {
+    let answer = |letter| {
+        (letter != '-').then_some(ManagerAnswer {
+            level: if letter == 'n' { Level::OURS } else { Level::new(0) },
+            has_whole_log: letter != 'l',
+        })
+    };
+    OldStateView {
+        voters: (1..).map(NodeId).zip(voters.chars().map(answer)).collect(),
+        has_led: Duration::from_secs(seconds),
+        ..OldStateView::default()
+    }
+}
+
+fn words(sim: &Sim, view: &OldStateView) -> String {
+    match next_step(&sim.state, view, sim.now) {
+        UpgradeStep::Convert(txn) if txn.is_empty() => "nothing".into(),
+        UpgradeStep::Convert(_) => "convert".into(),
+        UpgradeStep::HandOver(node) => format!("hand over to n{}", node.0),
+        UpgradeStep::Wait(refusal) => refusal.to_string(),
+    }
+}
+
+#[test]
+fn a_leader_converts_once_no_older_manager_can_lead_and_the_others_are_a_quorum() {
+    // The case, the registered programs, the answers, the seconds of leadership, whether an operator asks, and the step.
+    type Row<'a> = (&'a str, &'a [u32], &'a str, u64, bool, &'a str);
+    #[rustfmt::skip]
+    let rows: &[Row<'_>] = &[
+        ("one host",                             &[8],       "n",   0,  false, "convert"),
+        ("all answer with the new program",      &[8, 8, 8], "nnn", 0,  false, "convert"),
+        ("an upgraded manager is silent",        &[9, 9, 9], "nn-", 0,  false, "convert"),
+        ("an older manager can lead",            &[9, 9, 8], "nno", 1,  false, "hand over to n3"),
+        ("also after the minute",                &[9, 9, 8], "nno", 99, false, "hand over to n3"),
+        ("it has gone back without registering", &[9, 9, 9], "nno", 1,  false, "hand over to n3"),
+        ("it may be the leader that has left",   &[9, 9, 8], "nno", 0,  false, "lacks it: n3"),
+        ("it lags",                              &[9, 9, 8], "nnl", 59, false, "lacks it: n3"),
+        ("it is silent",                         &[9, 9, 8], "nn-", 59, false, "lacks it: n3"),
+        ("it stays silent",                      &[9, 9, 8], "nn-", 60, false, "convert"),
+        ("an operator does not wait",            &[9, 9, 8], "nn-", 0,  true,  "convert"),
+        ("the quorum needs an older manager",    &[9, 8, 8], "nl-", 99, false, "lacks it: n2, n3"),
+        ("also for an operator",                 &[9, 8],    "no",  99, true,  "lacks it: n2"),
+        ("also if an upgraded one is silent",    &[9, 9, 8], "n-l", 99, false, "lacks it: n3"),
+    ];
+    for (name, programs, voters, seconds, is_requested, expected) in rows {
+        let view = OldStateView {
+            is_requested: *is_requested,
+            ..view(voters, *seconds)
+        };
+        let step = words(&cluster(8, programs), &view);
+        assert!(
+            step == *expected || step.contains(&format!("{expected}. ")),
+            "{name}: {step}"
+        );
+    }
+    assert_eq!(words(&cluster(9, &[9, 8]), &view("no", 5)), "nothing");
+}
+
+#[test]
+fn a_skipped_release_makes_the_leader_wait_for_each_node_even_for_an_operator() {
+    let mut view = view("n", 999);
+    view.is_requested = true;
+    view.reported = [1, 3, 99].map(NodeId).into();
+    let step = words(&cluster(4, &[9, 9, 7]), &view);
+    assert!(step.contains("Start rswarm 0.9 on n2, n3. "), "{step}");
+    view.reported.insert(NodeId(2));
+    assert_eq!(words(&cluster(4, &[9, 9, 8]), &view), "convert");
+}
+
+fn checked(sim: &Sim, admitted: Result<Admitted, Refusal>) -> Result<(), String> {
+    let waiting = || Refusal::invalid("not converted");
+    check_write(&sim.state, &admitted.unwrap().txn, waiting).map_err(|refusal| refusal.to_string())
+}
+
+fn creation(sim: &mut Sim, edit: impl FnOnce(&mut ServiceSpec)) -> Result<(), String> {
+    let mut new = spec("a", 1);
+    new.name = "new".into();
+    edit(&mut new);
+    let admitted = admit::create_service(&sim.state, new, sim.now, &mut sim.ids);
+    checked(sim, admitted)
+}
+
+fn update(sim: &Sim, edit: impl FnOnce(&mut ServiceSpec)) -> Result<(), String> {
+    let mut new = (*sim.web().spec).clone();
+    edit(&mut new);
+    checked(sim, admit::update_service(&sim.state, "web", None, new, sim.now))
+}
+
+#[test]
+fn old_state_takes_only_revocations_and_the_removal_of_a_node() {
+    let mut sim = cluster(8, &[9, 8]);
+    assert_eq!(creation(&mut sim, |_| {}), Err("not converted".into()));
+    let removal = admit::remove_nodes(&sim.state, &["n2".into()], true);
+    assert_eq!(checked(&sim, removal), Ok(()));
+    let revocation = txn_of(Action::Delete(Key::Access(AccessId(1))));
+    assert!(check_write(&sim.state, &revocation, || Refusal::invalid("no")).is_ok());
+}
+
+/// A converted cluster in which n2 still runs the previous release. `web` has a task on each node.
+fn with_older_worker() -> Sim {
+    let mut sim = cluster(9, &[9, 8]);
+    sim.create(spec("a", 2));
+    sim.write_at(Level::PREVIOUS);
+    let UpgradeStep::Convert(txn) = next_step(&sim.state, &view("n", 0), sim.now) else {
+        panic!("one manager converts at once");
+    };
+    sim.commit(txn);
+    sim.run(1);
+    sim
+}
+
+fn running_on(sim: &Sim, node: u128) -> usize {
+    sim.running()
+        .iter()
+        .filter(|t| t.node == Some(NodeId(node)))
+        .count()
+}
+
+#[test]
+fn a_write_that_would_give_an_older_worker_a_new_spec_names_it() {
+    let mut sim = with_older_worker();
+    let names_it =
+        |result: Result<(), String>| result.is_err_and(|text| text.contains("needs rswarm 0.9 on n2:"));
+    assert!(names_it(update(&sim, image("b"))));
+    assert!(names_it(creation(&mut sim, |s| s.mode = ServiceMode::Global)));
+    let only_there = |s: &mut ServiceSpec| s.task.placement.constraints = vec!["node.hostname==n2".into()];
+    assert!(names_it(creation(&mut sim, only_there)));
+    let mut promoted = node(2, "n2");
+    promoted.spec.role = NodeRole::Manager;
+    let txn = txn_of(Action::Put(Object::Node(promoted.into())));
+    assert!(names_it(checked(
+        &sim,
+        Ok(Admitted {
+            txn,
+            ..Admitted::default()
+        })
+    )));
+    assert!(advice(&sim.state).unwrap().contains("install rswarm 0.9 on n2."));
+
+    assert_eq!(creation(&mut sim, |_| {}), Ok(()), "n1 can run it");
+    assert_eq!(
+        update(&sim, |s| s.mode = ServiceMode::Replicated { replicas: 5 }),
+        Ok(())
+    );
+    assert_eq!(
+        update(&sim, |s| drop(s.labels.insert("a".into(), "b".into()))),
+        Ok(())
+    );
+    sim.node_seen(2, NodeState::Down);
+    assert_eq!(update(&sim, image("b")), Ok(()), "a lost host blocks no deploy");
+}
+
+#[test]
+fn an_older_worker_gets_tasks_only_of_specs_from_before_the_conversion() {
+    let mut sim = with_older_worker();
+    sim.scale(4);
+    sim.run(10);
+    assert_eq!((running_on(&sim, 1), running_on(&sim, 2)), (2, 2));
+
+    sim.update(image("b"));
+    sim.run(60);
+    assert_eq!((running_on(&sim, 1), running_on(&sim, 2)), (4, 0));
+
+    sim.update(image("a"));
+    sim.run(60);
+    assert!(running_on(&sim, 2) > 0, "the earlier spec is not new");
+
+    sim.node_spec(1, |spec| spec.availability = Availability::Pause);
+    sim.update(image("c"));
+    sim.run(5);
+    let waits = |sim: &Sim| {
+        sim.tasks("web")
+            .iter()
+            .any(|t| format!("{:?}", t.status).contains("an older rswarm"))
+    };
+    assert!(waits(&sim), "{:?}", sim.tasks("web"));
+    edit_node(&mut sim, 2, |node| node.description.level = Level::OURS);
+    sim.run(60);
+    assert_eq!(sim.images(), ["c"; 4]);
+    assert_eq!(advice(&sim.state), None);
+}
+
+#[test]
+fn only_the_previous_release_may_run_beside_this_one() {
+    // The program, and whether it may write, register and join.
+    for (program, expected) in [
+        (0, [false; 3]),
+        (7, [false; 3]),
+        (8, [true, true, false]),
+        (9, [true; 3]),
+        (10, [true; 3]),
+    ] {
+        let program = Level::new(program);
+        let results = [
+            check_client(program),
+            check_node(Level::OURS, "h2", program),
+            check_join(Level::OURS, "h2", program),
+        ];
+        assert_eq!(results.map(|result| result.is_ok()), expected, "{program}");
+    }
+    let old = Level::new(4);
+    assert!(
+        check_node(old, "h2", old).is_ok(),
+        "it keeps its leases until it is upgraded"
+    );
+    assert_eq!(
+        [0, 8, 9, 10].map(|n| check_wanted(n).is_ok()),
+        [true, false, true, false]
+    );
+}
+
+fn ends<T: Clone>(wrap: fn(Arc<T>) -> Object, before: &T, edit: Option<fn(&mut T)>) -> bool {
+    let after = edit.map(|edit| {
+        let mut after = before.clone();
+        edit(&mut after);
+        wrap(after.into())
+    });
+    let before = wrap(before.clone().into());
+    let change = Change {
+        key: before.key(),
+        before: Some(before),
+        after,
+    };
+    ends_way_back(&change, Timestamp(100))
+}
+
+#[test]
+fn the_way_back_ends_with_a_revocation_a_new_key_or_a_move() {
+    let sim = Sim::new(1);
+    let cluster = |edit: fn(&mut Cluster)| ends(Object::Cluster, sim.state.cluster().unwrap(), Some(edit));
+    assert!(cluster(|c| c.security.unlock_key = vec![1]));
+    assert!(cluster(|c| c.security.authority.key = "new".into()));
+    assert!(cluster(|c| c.security.epoch += 1));
+    assert!(!cluster(|c| c.heartbeat *= 2));
+
+    let manager: &Node = sim.state.node(NodeId(99)).unwrap();
+    assert!(ends(Object::Node, manager, None));
+    assert!(ends(
+        Object::Node,
+        manager,
+        Some(|n| n.spec.role = NodeRole::Worker)
+    ));
+    assert!(!ends(
+        Object::Node,
+        manager,
+        Some(|n| n.status.state = NodeState::Down)
+    ));
+
+    let homeless = manager_core::state::volumes::blank(&sim.state, "data".into());
+    let volume = Volume {
+        home: Some(NodeId(1)),
+        ..homeless.clone()
+    };
+    assert!(ends(Object::Volume, &volume, Some(|v| v.home = Some(NodeId(2)))));
+    assert!(ends(Object::Volume, &volume, Some(|v| v.epoch += 1)));
+    assert!(!ends(
+        Object::Volume,
+        &homeless,
+        Some(|v| v.home = Some(NodeId(2)))
+    ));
+
+    let token = |expires_at| Access {
+        id: AccessId(1),
+        meta: Meta::default(),
+        entry: AccessEntry::Token(Token {
+            digest: Default::default(),
+            name: "ci".into(),
+            kind: TokenKind::Created,
+            grants: Vec::new(),
+            subject: None,
+            bindings: Vec::new(),
+            parent: None,
+            created_by: String::new(),
+            expires_at: Timestamp(expires_at),
+            last_used_at: None,
+        }),
+    };
+    let used = |access: &mut Access| {
+        if let AccessEntry::Token(token) = &mut access.entry {
+            token.last_used_at = Some(Timestamp(50));
+        }
+    };
+    assert!(ends(Object::Access, &token(200), None));
+    assert!(!ends(Object::Access, &token(200), Some(used)));
+    assert!(!ends(Object::Access, &token(99), None), "it has expired");
+}
