@@ -93,3 +93,94 @@ pub(crate) fn expire(dir: &Path) {
         end(dir, "the upgrade was 14 days ago");
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::time::SystemTime;
+
+    use manager_core::admit::{self, ClusterChanges, ClusterRequest};
+    use manager_core::upgrade;
+    use model::NodeId;
+
+    use super::*;
+    use crate::raft::{KeyRingState, Log, no_connections};
+    use crate::random::RandomIds;
+
+    const UNLOCK_KEY: [u8; 32] = [7; 32];
+
+    /// The log of a cluster with autolock that has just been converted from level 8.
+    async fn converted(dir: &Path) -> Log {
+        let keys = KeyRing::create(dir, None).unwrap();
+        let log = Log::bootstrap(dir, 5, no_connections(), keys, NodeId(1), "");
+        let log = log.await.unwrap();
+        let mut request = ClusterRequest::default();
+        request.description.level = model::Level::new(8);
+        request.security.unlock_key = UNLOCK_KEY.into();
+        let made = admit::init_cluster(&log.read(), &request, NodeId(1), log.now(), &mut RandomIds);
+        log.propose(made.unwrap().txn).await.unwrap();
+        assert!(!exists(dir));
+        (log.propose(upgrade::conversion(&log.read(), log.now())).await).unwrap();
+        log
+    }
+
+    async fn change(log: &Log, changes: ClusterChanges) {
+        let changed = admit::update_cluster(&log.read(), None, &changes).unwrap();
+        log.propose(changed.txn).await.unwrap();
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn the_kept_log_is_locked_and_continues_from_the_state_before_the_conversion() {
+        let dir = tempfile::tempdir().unwrap();
+        let log = converted(dir.path()).await;
+        let history = || ClusterChanges {
+            task_history_limit: Some(9),
+            ..ClusterChanges::default()
+        };
+        change(&log, history()).await;
+        let term = log.role().borrow().term;
+        log.close().await;
+
+        let kept = path_in(dir.path());
+        let KeyRingState::Locked(ring) = KeyRing::open(&kept).unwrap() else {
+            panic!("the keys are readable");
+        };
+        let keys = ring.unlock(&UnlockKey::from_bytes(&UNLOCK_KEY).unwrap()).unwrap();
+        let old = Log::open(&kept, no_connections(), keys).await.unwrap();
+        let cluster = old.read().cluster().cloned().unwrap();
+        assert_eq!((cluster.level.number(), cluster.task_history_limit), (8, 5));
+        assert_eq!((old.raft_id(), Log::level(&kept).unwrap().number()), (5, 8));
+        assert!(old.role().borrow().term > term);
+        change(&old, history()).await;
+        old.close().await;
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_new_key_removes_the_kept_log_and_no_restart_brings_it_back() {
+        let dir = tempfile::tempdir().unwrap();
+        let log = converted(dir.path()).await;
+        assert!(exists(dir.path()));
+        let unlocked = ClusterChanges {
+            unlock_key: Some(Vec::new()),
+            ..ClusterChanges::default()
+        };
+        change(&log, unlocked).await;
+        assert!(!exists(dir.path()));
+        let keys = log.keys().clone();
+        log.close().await;
+        let log = Log::open(dir.path(), no_connections(), keys).await.unwrap();
+        assert!(!exists(dir.path()) && !unfinished_in(dir.path()).exists());
+        log.close().await;
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn the_kept_log_stays_for_14_days() {
+        let dir = tempfile::tempdir().unwrap();
+        converted(dir.path()).await.close().await;
+        for (age, stays) in [(WAY_BACK_TIME * 99 / 100, true), (WAY_BACK_TIME, false)] {
+            let file = std::fs::File::open(identity::path_in(&path_in(dir.path()))).unwrap();
+            file.set_modified(SystemTime::now() - age).unwrap();
+            expire(dir.path());
+            assert_eq!(exists(dir.path()), stays, "{age:?}");
+        }
+    }
+}
