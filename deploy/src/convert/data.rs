@@ -81,7 +81,7 @@ pub(super) fn objects<const IS_SECRET: bool>(
     (new, external)
 }
 
-/// Turns empty secrets into configs. Compose gives a container an empty file, and a cluster below level 6 stores no empty secret.
+/// Turns empty secrets into configs, so that a container gets an empty file, as in Compose. Another form would replace deployed tasks.
 /// Secrets with their content in the file, and those for variables, stay secrets.
 pub(super) fn replace_empty_secrets(spec: &mut StackSpec, stack: &StackContext<'_>) {
     let config_name = |secret: &str| stack.derived_name(&format!("empty secret {secret}"));

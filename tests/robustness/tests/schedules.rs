@@ -51,7 +51,7 @@ fn commands_are_accounted_for() -> Result<(), Failed> {
 fn main() -> std::io::Result<ExitCode> {
     let (is_built, is_root) = (rswarm().exists(), rustix::process::geteuid().is_root());
     let commands = Trial::test("every command is drawn or excused", commands_are_accounted_for);
-    // An earlier release lacks some commands.
+    // Another program may have other commands.
     let is_other = std::env::var_os("RSWARM_PROGRAM").is_some();
     let mut trials = vec![commands.with_ignored_flag(!is_built || is_other)];
     for entry in fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("schedules"))? {

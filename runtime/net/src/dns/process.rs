@@ -2,8 +2,8 @@
 //!
 //! Each daemon starts its own, and sends it one order a line. The process has one empty file for each container, its **claim**. After the
 //! end of its daemon, it goes on with the last names. The process of the next daemon listens beside it (`SO_REUSEPORT`), so that a socket
-//! is open at every moment. That daemon then removes the claim, and the process ends with its last one. A daemon of level 4 knows no
-//! claims, so the process also leaves a container in which it finds a new socket at its port.
+//! is open at every moment. That daemon then removes the claim, and the process ends with its last one. The process also leaves a
+//! container in which it finds a new socket at its port.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fs;

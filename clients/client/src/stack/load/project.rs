@@ -844,11 +844,6 @@ impl LoadedProject<'_> {
     ) -> Result<RemovedProject, E> {
         let info = client.info().await?;
         let facts = self.facts(&[], None);
-        let images = facts
-            .services
-            .iter()
-            .map(|own| (own.name.clone(), own.image.clone()))
-            .collect();
         let node = info.node_id.parse().ok().filter(|_| !client.is_remote());
         let source = self.source(
             node.map_or(ProjectNode::Remote, ProjectNode::Local),
@@ -856,10 +851,9 @@ impl LoadedProject<'_> {
         );
         Ok(RemovedProject {
             source: Some((&source).into()),
-            images,
             removes_volumes,
-            removes_orphans: false,
             facts: Some((&facts).into()),
+            ..RemovedProject::default()
         })
     }
 

@@ -61,7 +61,7 @@ impl StoredManifests {
 /// What the cluster knows about a stack of manifests. The default is a new stack in no cluster.
 #[derive(Default)]
 pub(crate) struct KnownRelease {
-    /// Whether the cluster will store the next release.
+    /// Whether a cluster will store the next release. A conversion without a deploy has none.
     pub(crate) is_stored: bool,
     /// Whether the next deploy is an upgrade.
     pub(crate) is_installed: bool,

@@ -154,7 +154,7 @@ pub(crate) fn of_copy(state: &State, name: &str, source: &str) -> VolumeOwner {
     to_record(state, find(state, name, None).map_or(source, |_| name), None)
 }
 
-/// Whether a record from an older level still lacks its owner. The description of its home then keeps the labels of the folder.
+/// Whether a record still lacks its owner. The description of its home then keeps the labels of the folder.
 pub(crate) fn is_pending(volume: &Volume) -> bool {
     volume.owner.is_none()
 }

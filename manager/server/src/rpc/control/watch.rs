@@ -49,9 +49,9 @@ impl WatchSelection {
             Object::Task(task) => self.services.contains(&task.service),
             _ => false,
         };
-        // Older clients, which ask for all kinds, cannot read these kinds.
-        let is_new = [types::Kind::Stack, types::Kind::Certificate, types::Kind::Issuers].contains(&kind);
-        let of_all = self.kinds.is_empty() && !is_new;
+        // Only a watch that names these kinds gets them.
+        let is_opt_in = [types::Kind::Stack, types::Kind::Certificate, types::Kind::Issuers].contains(&kind);
+        let of_all = self.kinds.is_empty() && !is_opt_in;
         of_service && !object.is_earlier() && (of_all || self.kinds.contains(&kind))
     }
 
