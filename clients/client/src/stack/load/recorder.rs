@@ -103,9 +103,9 @@ impl<'a> SourceRecorder<'a> {
         let mut has_decrypted = false;
         for (path, text) in lock(&self.texts).iter() {
             if let Some(bytes) = self.encrypted(path) {
-                source
-                    .files
-                    .insert(short(path), String::from_utf8_lossy(&bytes).into_owned());
+                // An encrypted file is always a text, but it may be in UTF-16.
+                let encrypted = model::bom::decode(&bytes).unwrap_or_default();
+                source.files.insert(short(path), encrypted);
                 has_decrypted = true;
                 continue;
             }
