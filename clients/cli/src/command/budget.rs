@@ -1,4 +1,4 @@
-//! `--ignore-budget`, which lets one rollout stop tasks although others are missing.
+//! `--ignore-budget`, which lets one rollout stop tasks although others are missing, or nodes have not confirmed the new addresses.
 
 use proto::control::{Change, DeployStackReply, Steer, SteerRolloutRequest};
 use proto::types::Kind;
@@ -8,7 +8,7 @@ use crate::client::{Client, Fail};
 // The option of the commands that begin or continue a rollout.
 #[derive(clap::Args, Debug, Default, Clone, Copy)]
 pub(crate) struct BudgetFlag {
-    /// Stop ready tasks in this rollout although other tasks of the service are missing, which can cost a quorum
+    /// Stop ready tasks in this rollout although others are missing, which can cost a quorum, and skip the wait for nodes
     #[arg(long)]
     pub(crate) ignore_budget: bool,
 }

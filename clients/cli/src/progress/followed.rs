@@ -171,7 +171,7 @@ impl Followed {
         self.crashes.clear();
     }
 
-    /// Whether the managers hold back the tasks or the rollout of the service for a dependency.
+    /// Whether the managers hold back the tasks or the rollout of the service, for example for a dependency or a node.
     pub(super) fn waits(&self) -> bool {
         let waits = |t: &Task| t.is_live() && t.status.activity == Activity::Waiting;
         self.service.update.as_ref().is_some_and(|u| u.waiting) || self.tasks.values().any(waits)

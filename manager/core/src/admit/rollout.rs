@@ -25,7 +25,7 @@ pub enum Steer {
     Promote,
     /// End the rollout, and return to the spec from before it.
     Abort,
-    /// Let the rollout stop tasks although others are missing. It goes on if such a wait has paused it.
+    /// Let the rollout stop tasks although others are missing, and skip its wait for nodes. It goes on if the budget has paused it.
     IgnoreBudget,
 }
 
