@@ -11,7 +11,7 @@ use std::time::Duration;
 use image::{ImageStore, Registries, RegistrySettings};
 use model::assignment::AssignmentSet;
 use model::object::{LAST_ROUND_LIMIT, NodeDescription, NodeRole};
-use model::{Level, spec};
+use model::spec;
 use net::{Dataplane, DataplaneConfig, Encryption, Steering};
 use parking_lot::Mutex;
 use proto::channel::HOST_REQUEST_MAX;
@@ -83,8 +83,6 @@ pub struct AgentConfig {
     pub generic: spec::GenericResources,
     /// Version of this rswarm build.
     pub version: String,
-    /// Highest version of the format of messages and log entries that this build understands.
-    pub level: Level,
     /// How this host encrypts the packets of encrypted networks.
     pub encryption: Encryption,
     /// Which CPUs process the packets of container networks.
@@ -268,7 +266,7 @@ impl Agent {
                 platform: platform(),
                 engine_version: config.version,
                 volume_disk,
-                level: config.level,
+                level: proto::release::level(),
                 generic: config.generic,
                 cannot_map_users: crate::blocking::in_place(|| cannot_map_users(&runtime, &config.data_dir)),
                 ingress_addresses: config.ingress.described(),

@@ -127,8 +127,8 @@ pub struct Transport {
 
 impl Transport {
     async fn send(self, mut request: Request<Body>) -> Result<Response<Body>, BoxError> {
-        if old_state::writes_spec(&request) {
-            Box::pin(old_state::await_conversion(self.clone())).await?;
+        if let Some(write) = old_state::Write::of(&request) {
+            Box::pin(old_state::check(self.clone(), write)).await?;
         }
         if let Some(node) = &self.node {
             request.headers_mut().insert(proto::status::NODE, node.clone());

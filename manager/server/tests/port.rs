@@ -42,7 +42,6 @@ impl Node {
         let manager = Manager::open(ManagerConfig {
             data_dir: dir.path().to_path_buf(),
             hostname: "host".into(),
-            level: model::Level::OURS,
         })
         .await
         .unwrap();

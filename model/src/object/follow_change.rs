@@ -91,7 +91,7 @@ pub struct FollowChange {
 }
 
 impl FollowChange {
-    /// Replaces all options but the pinned keys of the server, and those that older clients do not know.
+    /// Replaces all options but the pinned keys of the server, and those that the request leaves out.
     pub fn everything() -> Self {
         let all = FollowOption::ALL.iter().map(|(_, option)| *option);
         Self {

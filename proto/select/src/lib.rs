@@ -1,6 +1,4 @@
 //! The filters of one host: which objects a list shows, and which a prune removes. These functions read only their arguments.
-//!
-//! The daemon applies them. The command line applies them only to the reply of an older daemon, which ignores filters.
 
 #![forbid(unsafe_code)]
 

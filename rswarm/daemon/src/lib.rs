@@ -23,7 +23,6 @@ use std::time::Duration;
 
 use agent_worker::{Agent, AgentConfig, ControlService, Encryption, SecretSettings, Steering, chain};
 use manager_server::{ClusterEvent, ListenerKind, Manager, ManagerConfig, Membership};
-use model::Level;
 use model::object::NodeRole;
 use model::spec::GenericResources;
 use tokio::signal::unix::{SignalKind, signal};
@@ -284,11 +283,9 @@ async fn run_until_signal(args: Args, socket: PathBuf) -> Result<u8, DaemonError
     fs::set_permissions(&socket, fs::Permissions::from_mode(0o660))
         .map_err(problem("set the permissions of", &socket))?;
     // Tests set this variable to simulate an older or newer version.
-    let level = Level::OURS;
     let manager = Manager::open(ManagerConfig {
         data_dir: data.clone(),
         hostname: hostname.clone(),
-        level,
     })
     .await
     .map_err(|e| DaemonError::new(chain(&e)))?;
@@ -310,7 +307,6 @@ async fn run_until_signal(args: Args, socket: PathBuf) -> Result<u8, DaemonError
         exe: std::env::current_exe()?,
         generic,
         version: proto::release::version(),
-        level,
         encryption: match args.wireguard {
             Wireguard::Auto => Encryption::Auto,
             Wireguard::Userspace => Encryption::Userspace,

@@ -1,10 +1,12 @@
-//! Keeps the specs of this client away from the leader of an earlier release, which would drop what it does not know.
+//! Keeps the writes of this client away from the leader of an earlier release, which would drop what it does not know.
 
 use std::time::Duration;
 
+use model::access::Role;
 use proto::control::control_client::ControlClient;
 use proto::control::{Filter, GetInfoRequest, ListRequest};
 use proto::release;
+use proto::roles::AnsweredBy;
 use proto::rpc::CallTransport;
 use proto::types::{Kind, object::Object};
 use tonic::Status;
@@ -32,22 +34,48 @@ pub(crate) fn without_spec<T>(message: T) -> tonic::Request<T> {
     request
 }
 
-/// Whether a request needs converted state.
-pub(super) fn writes_spec<B>(request: &Request<B>) -> bool {
-    SPEC_WRITES.contains(&request.uri().path()) && request.extensions().get::<WithoutSpec>().is_none()
+/// What a request changes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Write {
+    /// It carries a spec, and needs converted state.
+    Spec,
+    /// The previous release takes it whole.
+    Other,
 }
 
-/// Waits until the state has the level of this client, at most [`CONVERSION_WAIT`].
+impl Write {
+    /// The change of the cluster that a request makes; `None` if it makes none.
+    pub(super) fn of<B>(request: &Request<B>) -> Option<Self> {
+        let rpc = proto::authz::rpc(request.uri().path())?;
+        if SPEC_WRITES.contains(&rpc.path) && request.extensions().get::<WithoutSpec>().is_none() {
+            return Some(Self::Spec);
+        }
+        (rpc.answered_by == AnsweredBy::Leader && rpc.least_role() > Some(Role::Read)).then_some(Self::Other)
+    }
+}
+
+/// Checks that the cluster takes `write` whole. For a spec, it waits at most [`CONVERSION_WAIT`] for the conversion of the state.
 ///
 /// # Errors
-/// FAILED_PRECONDITION with the managers that need the upgrade, or the error of a call.
-pub(super) async fn await_conversion(transport: impl CallTransport) -> Result<(), Status> {
+/// FAILED_PRECONDITION with the hosts that need the upgrade, or the error of a call.
+pub(super) async fn check(transport: impl CallTransport, write: Write) -> Result<(), Status> {
     let (mut control, own) = (ControlClient::new(transport), release::level().number());
     let end = tokio::time::Instant::now() + CONVERSION_WAIT;
     let info = loop {
         let info = control.get_info(GetInfoRequest {}).await?.into_inner();
         // A node without the state refuses the write itself.
         if info.level == 0 || info.level >= own {
+            return Ok(());
+        }
+        // A daemon of this release guards such a cluster itself.
+        if info.level + 1 < own && info.level_known < own {
+            return Err(Status::failed_precondition(format!(
+                "E_LEVEL: rswarm 0.{own} only reads a cluster of level {}, which would ignore parts of a change: use the command of rswarm \
+                 {} on {}, or upgrade the cluster. Nothing was changed",
+                info.level, info.engine_version, info.hostname
+            )));
+        }
+        if write == Write::Other {
             return Ok(());
         }
         if tokio::time::Instant::now() >= end {

@@ -19,7 +19,7 @@ pub const ASK_AGAIN_AFTER: Duration = Duration::from_secs(2);
 #[derive(Debug, Clone, Default)]
 pub struct Confirmations {
     nodes: OrdMap<NodeId, Arc<NodeViews>>,
-    /// For each node that has not answered since: the time of the first plan that waited for it.
+    /// For each node that has not confirmed the newest information since: the time of the first plan that waited for it.
     awaited_since: OrdMap<NodeId, Timestamp>,
     /// The services that must be planned again after the next answer.
     waiting: BTreeSet<ServiceId>,
@@ -80,11 +80,15 @@ impl Confirmations {
 
     /// Records that the messages up to this number are in effect on a node. Returns whether that matters for rollouts.
     pub fn acknowledged(&mut self, node: NodeId, number: u64) -> bool {
-        let matters = self.awaited_since.remove(&node).is_some() || self.is_asked(node);
+        let matters = self.awaited_since.contains_key(&node) || self.is_asked(node);
         if let Some(views) = self.nodes.get_mut(&node) {
             let NodeViews { confirmed, asked } = Arc::make_mut(views);
             let done = asked.extract_if(.., |_, (_, first)| first.is_some_and(|first| first <= number));
             confirmed.extend(done.map(|(id, (view, _))| (id, view)));
+        }
+        // A node that answers only outdated messages must not hold a rollout without end.
+        if !self.is_asked(node) {
+            self.awaited_since.remove(&node);
         }
         matters
     }
@@ -124,7 +128,7 @@ impl Confirmations {
         self.nodes.get(&node)?.confirmed.get(&service)
     }
 
-    /// Since when rollouts have waited for a node without any answer.
+    /// Since when rollouts have waited for a node to confirm the newest information.
     pub(crate) fn awaited_since(&self, node: NodeId) -> Option<Timestamp> {
         self.awaited_since.get(&node).copied()
     }

@@ -78,7 +78,7 @@ impl Manager {
             description: NodeDescription {
                 hostname: self.config().hostname.clone(),
                 address: place.address.clone(),
-                level: self.config().level,
+                level: proto::release::level(),
                 routes: route_list.map(|list| list()).unwrap_or_default(),
                 ..NodeDescription::default()
             },

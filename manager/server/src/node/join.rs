@@ -276,7 +276,7 @@ async fn join(
         address: here.address.clone(),
         labels: request.labels.clone(),
         availability: proto::types::Availability::from(request.availability).into(),
-        level: config.level.number(),
+        level: proto::release::level().number(),
         host_addresses: own_address::all(&managers)
             .iter()
             .map(ToString::to_string)

@@ -58,8 +58,6 @@ pub struct ManagerConfig {
     pub data_dir: PathBuf,
     /// Host name of this node.
     pub hostname: String,
-    /// Highest format level that this build supports.
-    pub level: Level,
 }
 
 /// Reason why this node could not create, join, leave or change a cluster.
@@ -360,8 +358,7 @@ impl Manager {
     }
 
     fn check_level(&self, written: Level) -> Result<(), ClusterError> {
-        let config = self.config();
-        let known = upgrade::check_join(written, &config.hostname, config.level);
+        let known = upgrade::check_join(written, &self.config().hostname, proto::release::level());
         known.map_err(|refusal| ClusterError::TooOld(refusal.to_string()))
     }
 

@@ -64,7 +64,7 @@ impl Manager {
             description: NodeDescription {
                 hostname: self.config().hostname.clone(),
                 address: place.address.clone(),
-                level: self.config().level,
+                level: proto::release::level(),
                 ..NodeDescription::default()
             },
             keep_nodes: false,

@@ -16,7 +16,6 @@ pub(super) async fn host(name: &str) -> (Manager, ControlClient<Channel>, tempfi
     let config = ManagerConfig {
         data_dir: dir.path().to_path_buf(),
         hostname: name.into(),
-        level: model::Level::OURS,
     };
     let manager = Manager::open(config).await.unwrap();
     let (channel, _) = common::serve(&manager, &dir.path().join("sock")).await;

@@ -123,7 +123,7 @@ impl ControlRpc {
             engine_version: proto::release::version(),
             hostname: config.hostname.clone(),
             data_dir: config.data_dir.display().to_string(),
-            level_known: config.level.number(),
+            level_known: proto::release::level().number(),
             ..wire::Info::default()
         };
         info.locked = *self.manager.membership().borrow() == Membership::Locked;
