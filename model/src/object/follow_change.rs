@@ -91,7 +91,7 @@ pub struct FollowChange {
 }
 
 impl FollowChange {
-    /// Replaces all options but the pinned keys of the server, and those that the request leaves out.
+    /// Replaces all options but the pinned keys of the server, the dialect, `atomic` and those for branches.
     pub fn everything() -> Self {
         let all = FollowOption::ALL.iter().map(|(_, option)| *option);
         Self {

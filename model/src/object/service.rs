@@ -511,9 +511,10 @@ pub struct UpdateStatus {
     pub timed_out: bool,
     /// Whether the budget for stops has paused the rollout. It then goes on when the missing task is ready.
     pub is_held: bool,
-    /// Whether the rollout waits for what `message` names. Only the wait for a node is stored. Managers add the wait
-    /// for a dependency or for a missing task in responses to clients.
+    /// Whether the rollout waits for what `message` names. Managers set this only in responses to clients.
     pub waiting: bool,
+    /// The nodes for whose confirmation the rollout has waited some seconds, such as `node h2`; empty: none.
+    pub awaited_nodes: String,
     /// The verdict of the cluster about the canaries, with its evidence; empty: there is none. The rollback after an abort has it, too.
     pub verdict: String,
     /// The warning about the first new task that has not listened on its ports within a minute, or, at the end, about the
@@ -543,6 +544,7 @@ impl UpdateStatus {
             timed_out: false,
             is_held: false,
             waiting: false,
+            awaited_nodes: String::new(),
             verdict: String::new(),
             port_warning: String::new(),
         }

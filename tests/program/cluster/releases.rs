@@ -238,7 +238,11 @@ fn go_back(bed: &Bed, key: Option<&str>, without_folder: Option<u8>) -> Outcome 
         let (raft, upgraded) = (host.data().join("raft"), host.data().join("raft.upgraded"));
         fs::rename(&raft, &upgraded)?;
         if without_folder != Some(host.number) {
-            fs::rename(upgraded.join("before-upgrade"), raft)?;
+            fs::create_dir(&raft)?;
+            for file in fs::read_dir(upgraded.join("before-upgrade"))? {
+                let file = file?;
+                fs::copy(file.path(), raft.join(file.file_name()))?;
+            }
         }
     }
     for host in bed.hosts.all().iter().rev() {

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use model::assignment::ServiceEndpoints;
-use model::object::{Node, NodeState, Service, Task, UpdateState};
+use model::object::{Node, NodeState, Service, Task};
 use model::task_state::{DesiredState, TaskState};
 use model::{NodeId, ServiceId, TaskId, Timestamp};
 
@@ -49,6 +49,8 @@ struct SenderGroup {
     disconnected: Vec<(NodeId, Timestamp)>,
     /// The silent nodes for which the rollout does not wait, although their hosts may still take clients.
     passed: Vec<NodeId>,
+    /// Whether this step already waits for the connected ones of `nodes`.
+    is_awaited: bool,
 }
 
 impl SenderGroup {
@@ -63,6 +65,7 @@ impl SenderGroup {
             nodes: Vec::new(),
             disconnected: Vec::new(),
             passed: Vec::new(),
+            is_awaited: false,
         }
     }
 
@@ -129,16 +132,22 @@ impl<'a> NodeWait<'a> {
         if !serves(old) {
             return false;
         }
-        let mut awaited = Vec::new();
+        let (mut awaited, mut is_held) = (Vec::new(), false);
         for group in self.groups(state, service) {
-            if successor.is_some_and(|task| !group.knows(state, task)) {
-                let is_connected = |node: &&NodeId| state.node(**node).is_some_and(|n| !n.status.is_silent());
-                awaited.extend(group.nodes.iter().filter(is_connected));
+            let has_connected = group.nodes.len() > group.disconnected.len();
+            if has_connected && successor.is_some_and(|task| !group.knows(state, task)) {
+                is_held = true;
+                // A step may hold thousands of tasks for the same nodes.
+                if !std::mem::replace(&mut group.is_awaited, true) {
+                    let is_connected =
+                        |node: &&NodeId| state.node(**node).is_some_and(|n| !n.status.is_silent());
+                    awaited.extend(group.nodes.iter().filter(is_connected));
+                }
             }
             awaited.extend(group.disconnected_users(old));
         }
         self.awaited.extend(&awaited);
-        !awaited.is_empty()
+        is_held || !awaited.is_empty()
     }
 
     /// Whether a disconnected node may send its clients to a task.
@@ -187,39 +196,23 @@ impl<'a> NodeWait<'a> {
                 wake.at(since + NAMED_AFTER);
             }
         }
-        let Some(service) = scratch.service(id) else {
+        let Some(status) = scratch.service(id).and_then(|service| service.update.as_ref()) else {
             return;
         };
-        let Some(mut status) = service.update.clone() else {
-            return;
-        };
-        let is_active = status.state.is_active();
-        match names(scratch, named.into_iter()).filter(|_| is_active) {
-            Some(nodes) => {
-                status.waiting = true;
-                status.set_message(format!(
-                    "waits up to 2 minutes for {nodes} to confirm the new addresses: start the daemon there, or read its log; to go on at once, run `rswarm service resume --ignore-budget {}`",
-                    service.spec.name
-                ));
-            }
-            None if !status.waiting => return,
-            None => {
-                status.waiting = false;
-                if status.state == UpdateState::RollbackStarted {
-                    status.set_message("rollback in progress".into());
-                } else if is_active {
-                    status.set_message("update in progress".into());
-                }
-            }
-        }
-        if service.update.as_ref() != Some(&status) && scratch.has_room(id) {
-            scratch.edit_service(id, |s| s.update = Some(status));
+        let nodes = names(scratch, named.into_iter()).filter(|_| status.state.is_active());
+        let nodes = nodes.unwrap_or_default();
+        if status.awaited_nodes != nodes && scratch.has_room(id) {
+            scratch.edit_service(id, |s| {
+                s.update
+                    .iter_mut()
+                    .for_each(|u| u.awaited_nodes.clone_from(&nodes))
+            });
         }
     }
 
-    fn groups(&mut self, state: &State, service: &Service) -> &[SenderGroup] {
+    fn groups(&mut self, state: &State, service: &Service) -> &mut [SenderGroup] {
         let Some(confirmations) = self.confirmations else {
-            return &[];
+            return &mut [];
         };
         let (find_senders, now) = (self.find_senders, self.now);
         self.groups

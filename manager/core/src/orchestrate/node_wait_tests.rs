@@ -1,5 +1,6 @@
 //! Tests of rollouts with nodes that confirm their assignments late, or never.
 
+use model::object::UpdateState;
 use model::object::{Availability, NodeStatus};
 use model::spec::{NetworkSpec, PublishMode, Route, ServiceSpec, UpdateOrder};
 
@@ -168,7 +169,10 @@ fn a_silent_node_keeps_the_old_tasks_for_two_minutes_and_is_named() {
                 status.port_warning.starts_with("node n2 did not confirm"),
                 "{row}"
             );
-            assert!(!status.waiting && status.failed_slots.is_empty(), "{row}");
+            assert!(
+                status.awaited_nodes.is_empty() && status.failed_slots.is_empty(),
+                "{row}"
+            );
             case.sim.update(image("c"));
             case.run(10);
             assert!(case.is_complete(), "{row}: the node is not awaited again");

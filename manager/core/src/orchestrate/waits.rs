@@ -92,8 +92,12 @@ fn of_move(state: &State, service: &Service) -> Option<String> {
 }
 
 fn of_nodes(_: &State, service: &Service) -> Option<String> {
-    let status = service.update.as_ref().filter(|u| u.waiting)?;
-    Some(format!("the rollout {}", status.message))
+    let status = service.update.as_ref().filter(|u| !u.awaited_nodes.is_empty())?;
+    Some(format!(
+        "the rollout waits up to 2 minutes for {} to confirm the new addresses: start the daemon there, or read its log; to go on at once, \
+         run `rswarm service resume --ignore-budget {}`",
+        status.awaited_nodes, service.spec.name
+    ))
 }
 
 fn of_rollout(state: &State, service: &Service) -> Option<String> {

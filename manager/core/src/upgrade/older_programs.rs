@@ -80,11 +80,14 @@ pub fn check_client(client: Level) -> Result<(), Refusal> {
 /// Decides whether the leader may write a transaction. `waiting` gives the reason for which old state is not converted yet.
 ///
 /// # Errors
-/// On old state, that reason. Only the two changes pass that cannot wait: one of access, and the removal of a node.
-/// On converted state, a [`Refusal`] with the worker of the previous release that would get a new spec or become a manager.
+/// On old state, that reason. Only the two changes pass that cannot wait: one of access, and the demotion or removal of a node.
+/// On converted state, as for [`check_workers`].
 pub fn check_write(state: &State, txn: &Txn, waiting: impl FnOnce() -> Refusal) -> Result<(), Refusal> {
     if is_old(state) {
-        let removes_node = |action: &Action| matches!(action, Action::Delete(Key::Node(_)));
+        let removes_node = |action: &Action| {
+            matches!(action, Action::Delete(Key::Node(_)))
+                || matches!(action, Action::Put(Object::Node(node)) if changes_role(state, node, NodeRole::Worker))
+        };
         let is_about_access = |action: &Action| {
             matches!(
                 action,
@@ -94,19 +97,30 @@ pub fn check_write(state: &State, txn: &Txn, waiting: impl FnOnce() -> Refusal) 
         let passes = txn.actions.iter().any(removes_node) || txn.actions.iter().all(is_about_access);
         return if passes { Ok(()) } else { Err(waiting()) };
     }
+    check_workers(state, txn)
+}
+
+/// The part of [`check_write`] for converted state.
+///
+/// # Errors
+/// A [`Refusal`] with the worker of the previous release that would get a new spec or become a manager.
+pub fn check_workers(state: &State, txn: &Txn) -> Result<(), Refusal> {
     for action in &txn.actions {
         if let Action::Put(Object::Service(service)) = action {
             check_service(state, service)?;
         }
         if let Action::Put(Object::Node(node)) = action
-            && node.spec.role == NodeRole::Manager
+            && changes_role(state, node, NodeRole::Manager)
             && filter::runs_older_program(state, node)
-            && (state.node(node.id)).is_some_and(|old| old.spec.role == NodeRole::Worker)
         {
             return Err(needs_upgrade(state, "a promotion", &[node.id]));
         }
     }
     Ok(())
+}
+
+fn changes_role(state: &State, new: &Node, role: NodeRole) -> bool {
+    new.spec.role == role && state.node(new.id).is_some_and(|old| old.spec.role != role)
 }
 
 /// Refuses a new spec for a service that has a task on an older worker, or would need one there.

@@ -79,6 +79,7 @@ fn a_leader_converts_once_no_older_manager_can_lead_and_the_others_are_a_quorum(
         ("it is silent",                         &[9, 9, 8], "nn-", 59, false, "lacks it: n3"),
         ("it stays silent",                      &[9, 9, 8], "nn-", 60, false, "convert"),
         ("an operator does not wait",            &[9, 9, 8], "nn-", 0,  true,  "convert"),
+        ("but ends no manager that answers",     &[9, 9, 8], "nnl", 99, true,  "lacks it: n3"),
         ("the quorum needs an older manager",    &[9, 8, 8], "nl-", 99, false, "lacks it: n2, n3"),
         ("also for an operator",                 &[9, 8],    "no",  99, true,  "lacks it: n2"),
         ("also if an upgraded one is silent",    &[9, 9, 8], "n-l", 99, false, "lacks it: n3"),
@@ -133,6 +134,8 @@ fn old_state_takes_only_revocations_and_the_removal_of_a_node() {
     assert_eq!(creation(&mut sim, |_| {}), Err("not converted".into()));
     let removal = admit::remove_nodes(&sim.state, &["n2".into()], true);
     assert_eq!(checked(&sim, removal), Ok(()));
+    let demotion = txn_of(Action::Put(Object::Node(node(99, "lost").into())));
+    assert!(check_write(&sim.state, &demotion, || Refusal::invalid("no")).is_ok());
     let revocation = txn_of(Action::Delete(Key::Access(AccessId(1))));
     assert!(check_write(&sim.state, &revocation, || Refusal::invalid("no")).is_ok());
 }
@@ -294,6 +297,7 @@ fn the_way_back_ends_with_a_revocation_a_new_key_or_a_move() {
     };
     assert!(ends(Object::Volume, &volume, Some(|v| v.home = Some(NodeId(2)))));
     assert!(ends(Object::Volume, &volume, Some(|v| v.epoch += 1)));
+    assert!(ends(Object::Volume, &volume, None));
     assert!(!ends(
         Object::Volume,
         &homeless,

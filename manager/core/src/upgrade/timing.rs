@@ -34,7 +34,7 @@ pub struct OldStateView {
     pub reported: BTreeSet<NodeId>,
     /// Time since this manager became the leader.
     pub has_led: Duration,
-    /// Whether an operator has asked for the conversion, so that the leader waits for no manager.
+    /// Whether an operator has asked for the conversion, so that the leader waits for no silent manager.
     pub is_requested: bool,
 }
 
@@ -67,7 +67,8 @@ pub fn next_step(state: &State, view: &OldStateView, now: Timestamp) -> UpgradeS
     let older = names(state, others.iter().map(|(node, _)| **node));
     // A manager of an earlier release ends at the conversion, so the others must be a quorum without it.
     let answering = upgraded.iter().filter(|(_, answer)| answer.is_some()).count();
-    if !others.is_empty() && answering * 2 <= view.voters.len() {
+    let would_end_one = view.is_requested && others.iter().any(|(_, answer)| answer.is_some());
+    if would_end_one || !others.is_empty() && answering * 2 <= view.voters.len() {
         return wait(state, &upgrade_of(&older));
     }
     if !others.is_empty() && view.has_led < PATIENCE && !view.is_requested {
@@ -93,7 +94,7 @@ fn missing_reports(state: &State, view: &OldStateView) -> Option<String> {
     (state.level() < Level::PREVIOUS && !missing.is_empty()).then(|| {
         format!(
             "each node must report its volumes first. Start rswarm {} on {}. Only if a host is lost for good, remove it with \
-             `rswarm node rm --force`",
+             `rswarm node rm --force`, and a manager after `rswarm node demote`",
             release(Level::OURS),
             names(state, missing)
         )

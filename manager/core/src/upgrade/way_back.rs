@@ -22,7 +22,9 @@ pub fn ends_way_back(change: &Change, now: Timestamp) -> bool {
             !matches!(after, Some(Object::Node(new)) if !is_demoted(new.spec.role))
         }
         Some(Object::Volume(old)) => {
-            matches!(after, Some(Object::Volume(new)) if old.home.is_some() && (old.home, old.epoch) != (new.home, new.epoch))
+            let stays =
+                matches!(after, Some(Object::Volume(new)) if (old.home, old.epoch) == (new.home, new.epoch));
+            old.home.is_some() && !stays
         }
         Some(Object::Access(old)) => {
             let new = if let Some(Object::Access(new)) = after {

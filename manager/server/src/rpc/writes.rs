@@ -154,6 +154,11 @@ impl RequestOrigin {
         access::follow::add_consequences(state, admitted, &self.actor, ROLLBACKS.contains(&self.path))
     }
 
+    /// Refuses the change of a client that may only read. Each client may log in, because it needs that to read.
+    pub(super) fn check_client(&self) -> Result<(), Refusal> {
+        (self.needs.and(self.client_level)).map_or(Ok(()), upgrade::check_client)
+    }
+
     /// The objects that the request names, as the audit log shows them.
     pub(super) fn objects(&self, state: &State) -> Vec<AuditedObject> {
         let all = Rights::everywhere(Role::Admin);
@@ -259,8 +264,7 @@ impl Manager {
         origin: Arc<RequestOrigin>,
         decide: Decision,
     ) -> Result<Result<(Admitted, u64), Refusal>, Status> {
-        // An older client may log in, because it needs that to read.
-        if let Some(Err(refusal)) = origin.needs.and(origin.client_level).map(upgrade::check_client) {
+        if let Err(refusal) = origin.check_client() {
             return Ok(Err(refusal));
         }
         let write = Arc::new(Mutex::new(UserWrite {

@@ -71,7 +71,6 @@ impl Site {
             let config = ManagerConfig {
                 data_dir: self.dir.path().to_path_buf(),
                 hostname: format!("m{}", self.number + 1),
-                level: model::Level::OURS,
             };
             let began = Instant::now();
             // A killed manager may keep its log and its port for a moment, because its threads end after their last

@@ -46,6 +46,7 @@ fn two(service: &mut Service) {
 
 fn paused(service: &mut Service) {
     service.update = Some(UpdateStatus {
+        awaited_nodes: String::new(),
         port_warning: String::new(),
         is_held: false,
         state: UpdateState::Paused,

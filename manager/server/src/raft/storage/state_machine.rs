@@ -180,7 +180,7 @@ impl StateMachine {
                 None if self.has_way_back && ends_way_back() => {
                     way_back::end(
                         &self.dir,
-                        "access was revoked, a key has changed, or a volume has moved",
+                        "access was revoked, a key has changed, or a volume has moved or was removed",
                     );
                     self.has_way_back = false;
                 }

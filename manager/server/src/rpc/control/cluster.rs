@@ -350,11 +350,20 @@ impl ControlRpc {
             self.audit_read(&id, "swarm", "unlock key").await?;
         }
         let changes_lock = asks_for_key || (locked && changes.unlock_key.is_some());
-        let expected = super::expected(request.version);
+        let mut expected = super::expected(request.version);
         let cluster = self.manager.require_cluster()?;
         if let Some(level) = request.level {
             upgrade::check_wanted(level).map_err(WriteError::Refused)?;
-            conversion_loop::convert_now(&cluster.writer, &cluster.dispatcher).await?;
+            let state = cluster.log.read_latest().await?;
+            if upgrade::is_old(&state) {
+                // A request that is refused must not convert.
+                let trial = |state: &State| admit::update_cluster(state, expected, &changes);
+                let allowed = id.check_client().and_then(|()| id.decide(&state, trial));
+                allowed.map_err(WriteError::Refused)?;
+                self.manager.audit_start(&id.actor, id.path, Vec::new()).await?;
+                conversion_loop::convert_now(&cluster.writer, &cluster.dispatcher).await?;
+                expected = None;
+            }
         }
         let sessions = cluster.dispatcher.sessions.clone();
         let (admit::Admitted { mut warnings, .. }, version) = self
