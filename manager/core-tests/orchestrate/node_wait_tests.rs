@@ -173,7 +173,10 @@ fn a_silent_node_keeps_the_old_tasks_for_two_minutes_and_is_named() {
                 status.port_warning.starts_with("node n2 did not confirm"),
                 "{row}"
             );
-            assert!(!status.waiting && status.failed_slots.is_empty(), "{row}");
+            assert!(
+                status.awaited_nodes.is_empty() && status.failed_slots.is_empty(),
+                "{row}"
+            );
             case.sim.update(image("c"));
             case.run(10);
             assert!(case.is_complete(), "{row}: the node is not awaited again");
