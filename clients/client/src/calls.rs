@@ -127,7 +127,8 @@ pub struct Transport {
 
 impl Transport {
     async fn send(self, mut request: Request<Body>) -> Result<Response<Body>, BoxError> {
-        if let Some(write) = old_state::Write::of(&request) {
+        let is_own_daemon = matches!(*self.route, Route::Inside(..));
+        if let Some(write) = old_state::Write::of(&request, is_own_daemon) {
             Box::pin(old_state::check(self.clone(), write)).await?;
         }
         if let Some(node) = &self.node {

@@ -44,13 +44,14 @@ pub(super) enum Write {
 }
 
 impl Write {
-    /// The change of the cluster that a request makes; `None` if it makes none.
-    pub(super) fn of<B>(request: &Request<B>) -> Option<Self> {
+    /// The change of the cluster that a request makes; `None` if it needs no check. `is_own_daemon`: the daemon is this process.
+    pub(super) fn of<B>(request: &Request<B>, is_own_daemon: bool) -> Option<Self> {
         let rpc = proto::authz::rpc(request.uri().path())?;
         if SPEC_WRITES.contains(&rpc.path) && request.extensions().get::<WithoutSpec>().is_none() {
             return Some(Self::Spec);
         }
-        (rpc.answered_by == AnsweredBy::Leader && rpc.least_role() > Some(Role::Read)).then_some(Self::Other)
+        let is_write = rpc.answered_by == AnsweredBy::Leader && rpc.least_role() > Some(Role::Read);
+        (is_write && !is_own_daemon).then_some(Self::Other)
     }
 }
 
