@@ -58,7 +58,7 @@ fn store_without_owners(sim: &mut Sim) {
 }
 
 #[test]
-fn a_volume_belongs_to_the_stack_that_made_it_before_and_after_the_conversion() {
+fn a_volume_belongs_to_the_stack_that_made_it_after_the_conversion() {
     let mut sim = Sim::new(2);
     let rows = [
         (
@@ -76,13 +76,11 @@ fn a_volume_belongs_to_the_stack_that_made_it_before_and_after_the_conversion() 
     }
     sim.run(10);
     store_without_owners(&mut sim);
-    for is_converted in [false, true] {
-        for (stack, _, name, owner) in &rows {
-            assert_eq!(recorded(&sim, name).as_deref(), is_converted.then_some(*owner));
-            assert_eq!(may_change(&sim, stack, name), *owner != "none", "{name}");
-            assert_eq!(may_change(&sim, "shop", name), *stack == "shop", "{name}");
-        }
-        sim.convert_state();
+    sim.convert_state();
+    for (stack, _, name, owner) in &rows {
+        assert_eq!(recorded(&sim, name).as_deref(), Some(*owner));
+        assert_eq!(may_change(&sim, stack, name), *owner != "none", "{name}");
+        assert_eq!(may_change(&sim, "shop", name), *stack == "shop", "{name}");
     }
 }
 

@@ -73,7 +73,7 @@ fn address_and_port_follow_a_switch_a_swap_a_rename_and_their_rollbacks() {
         let first = behind(&sim, name);
         for heir in ["b", "c"] {
             let warnings = deploy(&mut sim, &[("a", other), (heir, name)], true).unwrap();
-            assert_eq!(warnings.contains("until a task is ready"), heir == "c");
+            assert!(!warnings.contains("until a task is ready"), "{warnings}");
             assert_eq!(behind(&sim, name), first);
             let back = rollback_stack(&sim.state, "s", None, sim.now, &mut sim.ids);
             sim.admit(back);

@@ -26,6 +26,19 @@ fn state(nodes: u128) -> State {
     State::from_objects(1, nodes)
 }
 
+/// The review of a leader whose probes no host answers.
+fn unanswered(
+    watch: &mut HeartbeatMonitor,
+    state: &State,
+    mute: &BTreeSet<NodeId>,
+    now: Timestamp,
+) -> Review {
+    for node in state.nodes() {
+        (0..10).for_each(|_| watch.probed(node.id, false, now));
+    }
+    watch.review(state, BEAT, mute, now)
+}
+
 fn told(state: &mut State, review: &Review) {
     let seen = |(node, status): &(NodeId, NodeStatus)| Action::NodeSeen {
         node: *node,
@@ -105,15 +118,19 @@ fn a_node_is_down_after_missing_three_of_its_heartbeat_periods() {
     watch.register(NodeId(1), "a".into(), BEAT, at(0.0));
     watch.register(NodeId(2), "b".into(), 2 * BEAT, at(0.0));
     assert!(watch.beat(&state, NodeId(1), "a", BEAT, at(5.0)));
-    let early = watch.review(&state, BEAT, &NONE, at(21.4));
+    let early = unanswered(&mut watch, &state, &NONE, at(21.4));
     assert_eq!((early.declare, early.look_at), (vec![], Some(at(21.5))));
-    let review = watch.review(&state, BEAT, &NONE, at(21.5));
+    let review = unanswered(&mut watch, &state, &NONE, at(21.5));
     assert_eq!(review.declare.len(), 1);
     assert_eq!(review.declare[0].1.silent, Duration::from_millis(16_500));
     assert_eq!(review.look_at, Some(at(33.0)));
     told(&mut state, &review);
     assert!(watch.end_silent(NodeId(1), at(21.5)));
-    assert_eq!(watch.review(&state, BEAT, &NONE, at(21.5)).declare, [], "again");
+    assert_eq!(
+        unanswered(&mut watch, &state, &NONE, at(21.5)).declare,
+        [],
+        "again"
+    );
     // The node must register again before its heartbeats count.
     assert!(!watch.beat(&state, NodeId(1), "a", BEAT, at(22.0)));
 }
@@ -152,7 +169,7 @@ fn a_new_leader_places_tasks_when_most_nodes_registered_or_after_a_pause() {
     );
     watch.register(NodeId(5), "a".into(), BEAT, at(10.3));
     // The last node is gone forever. It is declared down by an entry in the log.
-    let review = watch.review(&state, BEAT, &NONE, at(43.0));
+    let review = unanswered(&mut watch, &state, &NONE, at(43.0));
     let lost = review.declare.iter().map(|(id, _)| *id);
     assert!(lost.collect::<Vec<_>>().contains(&NodeId(6)));
     told(&mut state, &review);
@@ -177,19 +194,22 @@ fn an_old_session_can_neither_send_heartbeats_nor_report() {
 fn a_new_leader_gives_all_nodes_time_and_declares_many_down_at_once() {
     let mut state = state(300);
     let mut watch = HeartbeatMonitor::new(at(0.0));
-    let early = watch.review(&state, BEAT, &NONE, at(32.9));
+    let early = unanswered(&mut watch, &state, &NONE, at(32.9));
     assert_eq!((early.declare.len(), early.look_at), (0, Some(at(33.0))));
     let now = at(33.0);
-    let first = watch.review(&state, BEAT, &NONE, now);
+    let first = unanswered(&mut watch, &state, &NONE, now);
     assert_eq!((first.declare.len(), first.look_at), (DOWN_BATCH_MAX, Some(now)));
     told(&mut state, &first);
-    let second = watch.review(&state, BEAT, &NONE, now);
+    let second = unanswered(&mut watch, &state, &NONE, now);
     assert_eq!(
         (second.declare.len(), second.look_at),
         (300 - DOWN_BATCH_MAX, None)
     );
     told(&mut state, &second);
-    assert_eq!(watch.review(&state, BEAT, &NONE, at(9_999.0)), Review::default());
+    assert_eq!(
+        unanswered(&mut watch, &state, &NONE, at(9_999.0)),
+        Review::default()
+    );
 }
 
 #[test]
@@ -199,10 +219,10 @@ fn a_node_that_joins_late_in_a_leadership_has_the_full_time_to_register() {
     let state = State::from_objects(1, [Object::Node(joined.into())]);
     for (mute, due) in [(NONE, at(1_033.0)), (BTreeSet::from([NodeId(1)]), at(1_015.0))] {
         let mut watch = HeartbeatMonitor::new(at(0.0));
-        assert_eq!(watch.review(&state, BEAT, &mute, at(1_000.0)).declare, []);
-        let early = watch.review(&state, BEAT, &mute, at(1_010.0));
+        assert_eq!(unanswered(&mut watch, &state, &mute, at(1_000.0)).declare, []);
+        let early = unanswered(&mut watch, &state, &mute, at(1_010.0));
         assert_eq!((early.declare, early.look_at), (vec![], Some(due)));
-        assert_eq!(watch.review(&state, BEAT, &mute, due).declare.len(), 1);
+        assert_eq!(unanswered(&mut watch, &state, &mute, due).declare.len(), 1);
     }
 }
 
@@ -257,22 +277,22 @@ fn a_manager_node_without_any_answer_is_declared_down_early() {
     let mute = BTreeSet::from([NodeId(1), NodeId(2)]);
     // The agent of node 2 has registered, so node 2 is alive.
     watch.register(NodeId(2), "a".into(), BEAT, at(0.1));
-    let early = watch.review(&state, BEAT, &mute, at(14.9));
+    let early = unanswered(&mut watch, &state, &mute, at(14.9));
     assert_eq!((early.declare, early.look_at), (vec![], Some(at(15.0))));
-    let review = watch.review(&state, BEAT, &mute, at(15.0));
+    let review = unanswered(&mut watch, &state, &mute, at(15.0));
     assert_eq!(review.declare.len(), 1);
     let (node, status) = &review.declare[0];
     // Only the silence counts that no other leader can have interrupted.
     let silent = Duration::from_secs(15) - STALE_LEADER_MAX;
     assert_eq!((*node, status.silent), (NodeId(1), silent));
     told(&mut state, &review);
-    assert_eq!(watch.review(&state, BEAT, &mute, at(15.0)).declare, []);
+    assert_eq!(unanswered(&mut watch, &state, &mute, at(15.0)).declare, []);
     // A monitor that started again does not know how long a node was silent before.
     let fresh = self::state(3);
     let mut again = HeartbeatMonitor::again(at(0.0));
-    assert_eq!(again.review(&fresh, BEAT, &mute, at(20.0)).declare, []);
+    assert_eq!(unanswered(&mut again, &fresh, &mute, at(20.0)).declare, []);
     // Node 3 is not a manager, so it has the full time.
-    let last = watch.review(&state, BEAT, &mute, at(33.0));
+    let last = unanswered(&mut watch, &state, &mute, at(33.0));
     assert_eq!(last.declare.last().map(|(id, _)| *id), Some(NodeId(3)));
 }
 
@@ -300,22 +320,25 @@ fn the_silence_that_a_task_waits_for_is_logged_once_and_continued_by_the_next_le
     state = State::from_objects(1, objects);
     let mut watch = HeartbeatMonitor::new(at(0.0));
     watch.register(NodeId(1), "a".into(), BEAT, at(0.0));
-    let down = watch.review(&state, BEAT, &NONE, at(16.5));
+    let down = unanswered(&mut watch, &state, &NONE, at(16.5));
     told(&mut state, &down);
     // 1.1 * 50 s + 2 s.
     assert_eq!(
-        watch.review(&state, BEAT, &NONE, at(17.0)).look_at,
+        unanswered(&mut watch, &state, &NONE, at(17.0)).look_at,
         Some(at(57.0))
     );
-    assert_eq!(watch.review(&state, BEAT, &NONE, at(57.0)).declare.len(), 1);
+    assert_eq!(unanswered(&mut watch, &state, &NONE, at(57.0)).declare.len(), 1);
     // The next leader begins at 20 s and knows of 16.5 s of silence.
     let mut next = HeartbeatMonitor::new(at(20.0));
-    assert_eq!(next.review(&state, BEAT, &NONE, at(20.0)).look_at, Some(at(60.5)));
-    let review = next.review(&state, BEAT, &NONE, at(60.5));
+    assert_eq!(
+        unanswered(&mut next, &state, &NONE, at(20.0)).look_at,
+        Some(at(60.5))
+    );
+    let review = unanswered(&mut next, &state, &NONE, at(60.5));
     assert_eq!(review.declare[0].1.silent, Duration::from_secs(57));
     told(&mut state, &review);
     assert_eq!(
-        next.review(&state, BEAT, &NONE, at(60.5)),
+        unanswered(&mut next, &state, &NONE, at(60.5)),
         Review::default(),
         "again"
     );
@@ -329,10 +352,10 @@ fn the_silence_that_a_task_waits_for_is_logged_once_and_continued_by_the_next_le
         }
     }
     let longer = State::from_objects(state.index(), objects);
-    let look = next.review(&longer, BEAT, &NONE, at(61.0));
+    let look = unanswered(&mut next, &longer, &NONE, at(61.0));
     // 1.1 * 80 s + 2 s, of which 16.5 s were over at 20 s.
     assert_eq!((look.declare, look.look_at), (vec![], Some(at(93.5))));
-    let review = next.review(&longer, BEAT, &NONE, at(93.5));
+    let review = unanswered(&mut next, &longer, &NONE, at(93.5));
     assert_eq!(review.declare[0].1.silent, Duration::from_secs(90));
     // A leader that never heard of the node counts from the start of its own leadership, and only once.
     let mut objects: Vec<Object> = state.objects().collect();
@@ -343,15 +366,15 @@ fn the_silence_that_a_task_waits_for_is_logged_once_and_continued_by_the_next_le
     }
     let mut state = State::from_objects(state.index(), objects);
     let mut deaf = HeartbeatMonitor::new(at(0.0));
-    let down = deaf.review(&state, BEAT, &NONE, at(33.0));
+    let down = unanswered(&mut deaf, &state, &NONE, at(33.0));
     assert_eq!(down.declare[0].1.silent, Duration::from_secs(30));
     told(&mut state, &down);
-    let look = deaf.review(&state, BEAT, &NONE, at(33.0));
+    let look = unanswered(&mut deaf, &state, &NONE, at(33.0));
     assert_eq!(
         (look.declare, look.look_at),
         (vec![], Some(at(60.0))),
         "57 s after 3 s"
     );
-    let review = deaf.review(&state, BEAT, &NONE, at(60.0));
+    let review = unanswered(&mut deaf, &state, &NONE, at(60.0));
     assert_eq!(review.declare[0].1.silent, Duration::from_secs(57));
 }

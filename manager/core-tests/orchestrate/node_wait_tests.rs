@@ -40,7 +40,6 @@ impl Case {
     }
 
     fn of(mut sim: Sim, web: ServiceSpec) -> Self {
-        sim.write_at(model::Level::OURS);
         sim.node_spec(2, |n| n.availability = Availability::Pause);
         sim.create(web);
         sim.confirmations = Some(Confirmations::default());
@@ -237,6 +236,7 @@ fn the_wait_for_a_disconnected_node_has_several_ends() {
         assert_eq!(case.old_tasks(), 2, "{name}");
         case.sim.follows_changes = true;
         event(&mut case);
+        case.exchange_messages();
         assert!(
             !case.sim.plan().txn.is_empty(),
             "{name}: the event wakes the rollout"

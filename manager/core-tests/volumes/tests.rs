@@ -311,6 +311,11 @@ fn the_conversion_gives_each_volume_the_node_of_its_user() {
     mounts[0].read_only = true;
     sim.edit_stored_services(|service| {
         if service.spec.name == "backup" {
+            (std::sync::Arc::make_mut(&mut service.spec)
+                .task
+                .placement
+                .constraints)
+                .clear();
             std::sync::Arc::make_mut(&mut service.spec)
                 .task
                 .container

@@ -389,8 +389,9 @@ pub(crate) fn no_step_is_skipped(bed: &Bed) -> Outcome {
     check_package(manager, over_previous, false, "rswarm swarm unlock")?;
     unlock(manager, Some(&key))?;
     bed.settled(1, 1)?;
-    // The refusal of the new program names this line, so its own command must be able to type it.
     manager.install(ours());
+    contains(&bed.types(1, raise)?.all(), "use the command of rswarm 0.8.0")?;
+    manager.install(&previous);
     bed.ok(1, raise)?;
     check_package(manager, over_previous, true, "")?;
     restart(manager, &previous)?;

@@ -91,7 +91,8 @@ fn of_move(state: &State, service: &Service) -> Option<String> {
     })
 }
 
-fn of_nodes(_: &State, service: &Service) -> Option<String> {
+/// Says for which nodes the rollout of a service has waited some seconds; `None` if for none.
+pub fn of_nodes(_: &State, service: &Service) -> Option<String> {
     let status = service.update.as_ref().filter(|u| !u.awaited_nodes.is_empty())?;
     Some(format!(
         "the rollout waits up to 2 minutes for {} to confirm the new addresses: start the daemon there, or read its log; to go on at once, \

@@ -111,7 +111,7 @@ impl WriteQueue {
     }
 
     /// Waits at most [`CONVERSION_WAIT`] while this manager leads old state. Mostly it converts or hands over sooner.
-    pub(crate) async fn await_conversion(&self) {
+    async fn await_conversion(&self) {
         if self.wait_for_conversion().is_none() {
             return;
         }

@@ -24,7 +24,6 @@ impl Problems for ProblemsRpc {
     async fn list_problems(&self, request: Request<ListProblemsRequest>) -> RpcResult<ListProblemsReply> {
         let (rights, request) = (RequestOrigin::of(&request).rights, request.into_inner());
         let cluster = self.0.require_cluster()?;
-        cluster.writer.await_conversion().await;
         if let Some(reason) = cluster.writer.wait_for_conversion() {
             return Err(refused(&reason));
         }

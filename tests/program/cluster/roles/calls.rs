@@ -259,6 +259,7 @@ impl Port {
         let path = rpc.ok_or_else(|| format!("there is no rpc {name}"))?.path;
         let mut request = http::Request::post(format!("http://x{path}"))
             .header("content-type", "application/grpc")
+            .header(proto::release::CLIENT_LEVEL, proto::release::level().number())
             .header(proto::status::OPERATOR, "root@h1");
         if let Some(token) = token {
             request = request.header("authorization", format!("Bearer {token}"));

@@ -25,7 +25,12 @@ pub(super) fn add_reason(state: &State, shown: &mut types::Object) {
             let service = shown.id.parse().ok().and_then(|id| state.service(id));
             if let (Some(why), Some(update)) = (
                 service.and_then(|s| {
-                    dependencies::rollout_waits(state, s).or_else(|| waits::rollout_waits_for_task(state, s))
+                    let waits = [
+                        waits::of_nodes,
+                        dependencies::rollout_waits,
+                        waits::rollout_waits_for_task,
+                    ];
+                    waits.into_iter().find_map(|find| find(state, s))
                 }),
                 &mut shown.update,
             ) {
