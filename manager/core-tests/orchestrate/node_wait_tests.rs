@@ -401,3 +401,14 @@ fn an_answer_confirms_only_the_addresses_of_its_message_and_stream() {
     case.run(10);
     assert!(!ask(&mut all, &case.sim.state, 6), "the rollout is over");
 }
+
+#[test]
+fn a_node_may_know_the_tasks_that_started_just_after_its_last_heartbeat() {
+    let mut case = Case::new(published(2, UpdateOrder::StartFirst));
+    let started = case.sim.running().iter().filter_map(|task| task.running_at).min();
+    let silent = case.sim.now.since(started.expect("a running task")).as_secs() + 1;
+    case.set_status(NodeState::Disconnected, silent, true);
+    case.sim.update(image("b"));
+    case.run(10);
+    assert_eq!(case.old_tasks(), 2);
+}

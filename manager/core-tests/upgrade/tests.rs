@@ -145,8 +145,12 @@ fn old_state_takes_only_revocations_and_the_removal_of_a_node() {
 
 /// A converted cluster in which n2 still runs the previous release. `web` has a task on each node.
 fn with_older_worker() -> Sim {
+    converted_with(spec("a", 2))
+}
+
+fn converted_with(web: ServiceSpec) -> Sim {
     let mut sim = cluster(9, &[9, 8]);
-    sim.create(spec("a", 2));
+    sim.create(web);
     sim.write_at(Level::PREVIOUS);
     let UpgradeStep::Convert(txn) = next_step(&sim.state, &view("n", 0), sim.now) else {
         panic!("one manager converts at once");
@@ -225,6 +229,26 @@ fn an_older_worker_gets_tasks_only_of_specs_from_before_the_conversion() {
     sim.run(60);
     assert_eq!(sim.images(), ["c"; 4]);
     assert_eq!(advice(&sim.state), None);
+}
+
+#[test]
+fn a_restart_is_no_new_spec() {
+    let mut sim = with_older_worker();
+    assert_eq!(update(&sim, |s| s.task.force_update += 1), Ok(()));
+    sim.update(|s| s.task.force_update += 1);
+    sim.run(60);
+    assert_eq!((running_on(&sim, 1), running_on(&sim, 2)), (1, 1));
+}
+
+#[test]
+fn no_change_strands_a_service_whose_volume_is_on_an_older_worker() {
+    use crate::volumes::tests::{on, service};
+    let mut sim = converted_with(on(service("web", 1, &["data"]), "n2"));
+    let removal = |sim: &Sim| checked(sim, admit::remove_services(&sim.state, &["web".into()]));
+    assert!(removal(&sim).is_err_and(|text| text.contains("needs rswarm 0.9 on n2:")));
+    sim.node_seen(2, NodeState::Down);
+    assert!(update(&sim, image("b")).is_err(), "its host may only reboot");
+    assert_eq!(removal(&sim), Ok(()));
 }
 
 #[test]

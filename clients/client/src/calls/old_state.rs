@@ -4,13 +4,14 @@ use std::time::Duration;
 
 use model::access::Role;
 use proto::control::control_client::ControlClient;
-use proto::control::{Filter, GetInfoRequest, ListRequest};
+use proto::control::problems_client::ProblemsClient;
+use proto::control::{Filter, GetInfoRequest, ListProblemsRequest, ListRequest};
 use proto::release;
 use proto::roles::AnsweredBy;
 use proto::rpc::CallTransport;
 use proto::types::{Kind, object::Object};
-use tonic::Status;
 use tonic::codegen::http::Request;
+use tonic::{Code, Status};
 
 /// The calls that carry a spec.
 const SPEC_WRITES: [&str; 3] = [
@@ -59,8 +60,8 @@ impl Write {
 ///
 /// # Errors
 /// FAILED_PRECONDITION with the hosts that need the upgrade, or the error of a call.
-pub(super) async fn check(transport: impl CallTransport, write: Write) -> Result<(), Status> {
-    let (mut control, own) = (ControlClient::new(transport), release::level().number());
+pub(super) async fn check(transport: impl CallTransport + Clone, write: Write) -> Result<(), Status> {
+    let (mut control, own) = (ControlClient::new(transport.clone()), release::level().number());
     let end = tokio::time::Instant::now() + CONVERSION_WAIT;
     let info = loop {
         let info = control.get_info(GetInfoRequest {}).await?.into_inner();
@@ -84,6 +85,13 @@ pub(super) async fn check(transport: impl CallTransport, write: Write) -> Result
         }
         tokio::time::sleep(PAUSE).await;
     };
+    // A leader of this release refuses this call with the hosts for which it waits.
+    let mut problems = ProblemsClient::new(transport);
+    if let Err(reason) = problems.list_problems(ListProblemsRequest::default()).await
+        && reason.code() == Code::FailedPrecondition
+    {
+        return Err(reason);
+    }
     let managers = control.list(ListRequest {
         kind: Kind::Node.into(),
         filters: vec![Filter {

@@ -14,6 +14,7 @@ use model::{NodeId, ServiceId, TaskId, Timestamp};
 
 use super::Wake;
 use crate::network::confirmations::Confirmations;
+use crate::nodes::node_health::heartbeat_for;
 use crate::state::volumes::host_name;
 use crate::state::{Scratch, State};
 
@@ -216,18 +217,22 @@ impl<'a> NodeWait<'a> {
         };
         let (find_senders, now) = (self.find_senders, self.now);
         self.groups
-            .get_or_insert_with(|| group(confirmations, service, &find_senders(state, service), now))
+            .get_or_insert_with(|| group(state, confirmations, service, &find_senders(state, service), now))
     }
 }
 
 /// Sorts the nodes that send clients to a service by what they have confirmed.
 fn group(
+    state: &State,
     confirmations: &Confirmations,
     service: &Service,
     senders: &[Arc<Node>],
     now: Timestamp,
 ) -> Vec<SenderGroup> {
     let mut groups: Vec<SenderGroup> = Vec::new();
+    // A node takes assignments after its last heartbeat too, until the next one is due.
+    let heartbeat = (state.cluster()).map(|cluster| heartbeat_for(cluster.heartbeat, state.node_count()));
+    let unnoticed = 2 * heartbeat.unwrap_or_default();
     for node in senders {
         let (status, view) = (&node.status, confirmations.view(node.id, service.id));
         let is_overdue = status.silent >= PATIENCE
@@ -250,7 +255,10 @@ fn group(
         }
         groups[at].nodes.push(node.id);
         if status.is_silent() {
-            (groups[at].disconnected).push((node.id, node.meta.updated_at - status.silent));
+            (groups[at].disconnected).push((
+                node.id,
+                node.meta.updated_at - status.silent.saturating_sub(unnoticed),
+            ));
         }
     }
     groups

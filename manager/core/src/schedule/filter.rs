@@ -241,11 +241,19 @@ pub(crate) fn is_new_spec(state: &State, id: ServiceId, spec: &TaskSpec) -> bool
     let Some(converted_at) = state.cluster().and_then(|cluster| cluster.converted_at) else {
         return false;
     };
+    // A restart changes only this counter.
+    let is_same = |own: &TaskSpec| {
+        let restarted = || TaskSpec {
+            force_update: spec.force_update,
+            ..own.clone()
+        };
+        own.runs_like(spec) || (own.force_update != spec.force_update && restarted().runs_like(spec))
+    };
     let had_it = |service: &Arc<Service>| {
         let present = (service.origin.as_ref().map(|origin| origin.at), &service.spec);
         let earlier = (service.history.iter()).map(|revision| (Some(revision.origin.at), &revision.spec));
         (std::iter::once(present).chain(earlier))
-            .any(|(at, own)| at <= Some(converted_at) && own.task.runs_like(spec))
+            .any(|(at, own)| at <= Some(converted_at) && is_same(&own.task))
     };
     !state.service(id).is_some_and(had_it)
         && !(spec.containers()).any(|own| own.labels.contains_key(ATTACHMENT_LABEL))

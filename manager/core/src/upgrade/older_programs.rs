@@ -105,15 +105,23 @@ pub fn check_write(state: &State, txn: &Txn, waiting: impl FnOnce() -> Refusal) 
 /// # Errors
 /// A [`Refusal`] with the worker of the previous release that would get a new spec or become a manager.
 pub fn check_workers(state: &State, txn: &Txn) -> Result<(), Refusal> {
-    for action in &txn.actions {
+    let may_have_older = state
+        .cluster()
+        .is_some_and(|cluster| cluster.converted_at.is_some());
+    for action in txn.actions.iter().filter(|_| may_have_older) {
         if let Action::Put(Object::Service(service)) = action {
             check_service(state, service)?;
+        }
+        if let Action::Delete(Key::Service(id)) = action
+            && let Some(service) = state.service(*id)
+        {
+            check_removal(state, service)?;
         }
         if let Action::Put(Object::Node(node)) = action
             && changes_role(state, node, NodeRole::Manager)
             && filter::runs_older_program(state, node)
         {
-            return Err(needs_upgrade(state, "a promotion", &[node.id]));
+            refuse_for(state, "a promotion", std::iter::once(node.id))?;
         }
     }
     Ok(())
@@ -130,33 +138,54 @@ fn check_service(state: &State, new: &Service) -> Result<(), Refusal> {
     if stored.is_some_and(|stored| stored.spec.task == *spec) || !filter::is_new_spec(state, new.id, spec) {
         return Ok(());
     }
-    let (older, upgraded): (Vec<&Arc<Node>>, Vec<_>) = (state.nodes())
-        .filter(|node| node.status.state != NodeState::Down)
-        .partition(|node| filter::runs_older_program(state, node));
-    let suits =
-        |node: &&Arc<Node>| node.spec.availability == Availability::Active && filter::suits(node, spec);
-    let needs_older = new.spec.mode.is_global() || !upgraded.iter().any(suits);
+    let (older, upgraded): (Vec<&Arc<Node>>, Vec<_>) =
+        (state.nodes()).partition(|node| filter::runs_older_program(state, node));
+    let suits = |node: &Node| node.spec.availability == Availability::Active && filter::suits(node, spec);
+    let has_other_node = upgraded.iter().any(|node| suits(node));
     let has_task =
         |node: &Node| (state.tasks_of_node(node.id)).any(|t| t.service == new.id && t.desired.is_live());
-    let has_volume = |node: &Node| {
-        let mut volumes = crate::state::volumes::shared_by(new);
-        volumes.any(|(name, _)| state.volume(&name).is_some_and(|v| v.home == Some(node.id)))
+    let is_needed = |node: &Node| {
+        let runs_there = has_task(node) || new.spec.mode.is_global() && suits(node);
+        let is_only_place = has_volume_of(state, node, new) || !has_other_node && suits(node);
+        is_only_place || runs_there && node.status.state != NodeState::Down
     };
-    let needed =
-        (older.iter()).filter(|node| has_task(node) || has_volume(node) || needs_older && suits(node));
-    match Vec::from_iter(needed.map(|node| node.id)).as_slice() {
-        [] => Ok(()),
-        nodes => {
-            let change = format!("the new spec of service {}", new.spec.name);
-            Err(needs_upgrade(state, &change, nodes))
-        }
-    }
+    let needed = older.iter().filter(|node| is_needed(node)).map(|node| node.id);
+    let change = format!("the new spec of service {}", new.spec.name);
+    refuse_for(state, &change, needed)
 }
 
-fn needs_upgrade(state: &State, change: &str, nodes: &[NodeId]) -> Refusal {
-    Refusal::not_now(format!(
-        "E_LEVEL: {change} needs rswarm {} on {}: upgrade there, and repeat the command. Nothing was changed",
+/// Refuses the removal of a service whose data is on an older worker. The next deploy would be refused, and the service would stay down.
+fn check_removal(state: &State, service: &Service) -> Result<(), Refusal> {
+    let is_needed = |node: &&Arc<Node>| {
+        filter::runs_older_program(state, node)
+            && node.status.state != NodeState::Down
+            && has_volume_of(state, node, service)
+    };
+    let change = format!(
+        "service {} can be stopped, but its removal, after which it could not return to its volume,",
+        service.spec.name
+    );
+    refuse_for(
+        state,
+        &change,
+        state.nodes().filter(is_needed).map(|node| node.id),
+    )
+}
+
+fn has_volume_of(state: &State, node: &Node, service: &Service) -> bool {
+    let mut volumes = crate::state::volumes::shared_by(service);
+    volumes.any(|(name, _)| state.volume(&name).is_some_and(|v| v.home == Some(node.id)))
+}
+
+/// Refuses `change` if there is an older worker in `nodes`.
+fn refuse_for(state: &State, change: &str, nodes: impl Iterator<Item = NodeId>) -> Result<(), Refusal> {
+    let mut nodes = nodes.peekable();
+    if nodes.peek().is_none() {
+        return Ok(());
+    }
+    Err(Refusal::not_now(format!(
+        "E_LEVEL: {change} needs rswarm {} on {}: upgrade there, and repeat the command",
         release(Level::OURS),
-        names(state, nodes.iter().copied())
-    ))
+        names(state, nodes)
+    )))
 }
