@@ -202,7 +202,7 @@ fn a_write_that_would_give_an_older_worker_a_new_spec_names_it() {
 }
 
 #[test]
-fn an_older_worker_gets_tasks_only_of_specs_from_before_the_conversion() {
+fn an_older_worker_gets_a_new_spec_only_if_no_other_node_can_run_it() {
     let mut sim = with_older_worker();
     sim.scale(4);
     sim.run(10);
@@ -216,17 +216,13 @@ fn an_older_worker_gets_tasks_only_of_specs_from_before_the_conversion() {
     sim.run(60);
     assert!(running_on(&sim, 2) > 0, "the earlier spec is not new");
 
-    sim.node_spec(1, |spec| spec.availability = Availability::Pause);
     sim.update(image("c"));
-    sim.run(5);
-    let waits = |sim: &Sim| {
-        sim.tasks("web")
-            .iter()
-            .any(|t| format!("{:?}", t.status).contains("an older rswarm"))
-    };
-    assert!(waits(&sim), "{:?}", sim.tasks("web"));
-    edit_node(&mut sim, 2, |node| node.description.level = Level::OURS);
     sim.run(60);
+    assert_eq!(running_on(&sim, 2), 0);
+    sim.node_spec(1, |spec| spec.availability = Availability::Drain);
+    sim.run(60);
+    assert_eq!(running_on(&sim, 2), 4);
+    edit_node(&mut sim, 2, |node| node.description.level = Level::OURS);
     assert_eq!(sim.images(), ["c"; 4]);
     assert_eq!(advice(&sim.state), None);
 }
@@ -247,8 +243,12 @@ fn no_change_strands_a_service_whose_volume_is_on_an_older_worker() {
     let removal = |sim: &Sim| checked(sim, admit::remove_services(&sim.state, &["web".into()]));
     assert!(removal(&sim).is_err_and(|text| text.contains("needs rswarm 0.9 on n2:")));
     sim.node_seen(2, NodeState::Down);
-    assert!(update(&sim, image("b")).is_err(), "its host may only reboot");
-    assert_eq!(removal(&sim), Ok(()));
+    assert_eq!((update(&sim, image("b")), removal(&sim)), (Ok(()), Ok(())));
+    sim.update(image("b"));
+    sim.run(5);
+    sim.node_seen(2, NodeState::Ready);
+    sim.run(60);
+    assert_eq!(sim.images(), ["b"], "its host has only rebooted");
 }
 
 #[test]

@@ -31,7 +31,7 @@ pub enum ExclusionReason {
     Manager,
     /// The image of the task does not run on the platform of the node, or the node cannot give it its user namespace.
     Platform,
-    /// The node runs the previous release, and the spec of the task was written after the conversion.
+    /// The node runs the previous release, and an upgraded node can take this spec from after the conversion.
     OlderProgram,
     /// A host port of the task is in use on the node.
     HostPort,
@@ -59,7 +59,7 @@ pub(super) struct Requirements {
     constraints: Option<Vec<Constraint>>,
     /// The service, if the policy may keep it off managers.
     confined: Option<Arc<Service>>,
-    /// The level that the program of the node must have; absent: any.
+    /// The level that the program of the node should have; absent: any.
     least_level: Option<Level>,
     neighbours: Neighbours,
     pub(super) volumes: VolumeNeeds,
@@ -109,7 +109,6 @@ impl Requirements {
         self.closed(node).is_some()
             || !self.constraints.as_ref().is_some_and(holds)
             || !runs_on(node, &task.spec)
-            || self.is_too_new_for(node)
             || cannot_encrypt(node, task)
             || !fits(NodeReservations::default(), node, task)
     }
@@ -150,7 +149,8 @@ impl Requirements {
         like: &Node,
         task: &Task,
     ) -> bool {
-        if self.is_size_alone && (self.confined.is_none() || like.spec.role == NodeRole::Worker) {
+        let is_plain = self.confined.is_none() || like.spec.role == NodeRole::Worker;
+        if self.is_size_alone && is_plain && !self.is_too_new_for(like) {
             return !fits(used, like, task);
         }
         let refuses = |node: &Arc<Node>| check_by(state, node, task, self).is_some();
@@ -159,6 +159,13 @@ impl Requirements {
 
     fn is_too_new_for(&self, node: &Node) -> bool {
         Some(node.description.level) < self.least_level
+    }
+
+    /// Whether an older worker leaves the task to an upgraded node. It takes the task if none can, as after the loss of a host.
+    fn leaves_to_upgraded(&self, state: &State, node: &Node, task: &Task) -> bool {
+        let can_take =
+            |other: &Arc<Node>| !self.is_too_new_for(other) && check_by(state, other, task, self).is_none();
+        self.is_too_new_for(node) && state.nodes().any(can_take)
     }
 
     fn keeps_off(&self, state: &State, node: &Node) -> bool {
@@ -203,7 +210,7 @@ pub(super) fn check_by(
     if !runs_on(node, &task.spec) {
         return Some(ExclusionReason::Platform);
     }
-    if asked.is_too_new_for(node) {
+    if asked.leaves_to_upgraded(state, node, task) {
         return Some(ExclusionReason::OlderProgram);
     }
     if holds_port(state, node, task).is_some() || program_with_port(node, task).is_some() {
@@ -235,8 +242,8 @@ pub(crate) fn runs_older_program(state: &State, node: &Node) -> bool {
     (state.cluster()).is_some_and(|c| c.converted_at.is_some() && node.description.level < c.level)
 }
 
-/// Whether the stored service `id` did not have this spec before the conversion, so that a worker of the previous release must not
-/// get it. The spec that connects a single container to a network comes from its node, and is never new.
+/// Whether the stored service `id` did not have this spec before the conversion.
+/// The spec that connects a single container to a network comes from its node, and is never new.
 pub(crate) fn is_new_spec(state: &State, id: ServiceId, spec: &TaskSpec) -> bool {
     let Some(converted_at) = state.cluster().and_then(|cluster| cluster.converted_at) else {
         return false;

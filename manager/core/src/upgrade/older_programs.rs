@@ -138,17 +138,15 @@ fn check_service(state: &State, new: &Service) -> Result<(), Refusal> {
     if stored.is_some_and(|stored| stored.spec.task == *spec) || !filter::is_new_spec(state, new.id, spec) {
         return Ok(());
     }
-    let (older, upgraded): (Vec<&Arc<Node>>, Vec<_>) =
-        (state.nodes()).partition(|node| filter::runs_older_program(state, node));
+    let (older, upgraded): (Vec<&Arc<Node>>, Vec<_>) = (state.nodes())
+        .filter(|node| node.status.state != NodeState::Down)
+        .partition(|node| filter::runs_older_program(state, node));
     let suits = |node: &Node| node.spec.availability == Availability::Active && filter::suits(node, spec);
-    let has_other_node = upgraded.iter().any(|node| suits(node));
+    let needs_older = new.spec.mode.is_global() || !upgraded.iter().any(|node| suits(node));
     let has_task =
         |node: &Node| (state.tasks_of_node(node.id)).any(|t| t.service == new.id && t.desired.is_live());
-    let is_needed = |node: &Node| {
-        let runs_there = has_task(node) || new.spec.mode.is_global() && suits(node);
-        let is_only_place = has_volume_of(state, node, new) || !has_other_node && suits(node);
-        is_only_place || runs_there && node.status.state != NodeState::Down
-    };
+    let is_needed =
+        |node: &Node| has_task(node) || has_volume_of(state, node, new) || needs_older && suits(node);
     let needed = older.iter().filter(|node| is_needed(node)).map(|node| node.id);
     let change = format!("the new spec of service {}", new.spec.name);
     refuse_for(state, &change, needed)
