@@ -222,9 +222,24 @@ fn an_older_worker_gets_a_new_spec_only_if_no_other_node_can_run_it() {
     sim.node_spec(1, |spec| spec.availability = Availability::Drain);
     sim.run(60);
     assert_eq!(running_on(&sim, 2), 4);
+    assert_eq!(update(&sim, |s| s.task.force_update += 1), Ok(()));
     edit_node(&mut sim, 2, |node| node.description.level = Level::OURS);
     assert_eq!(sim.images(), ["c"; 4]);
     assert_eq!(advice(&sim.state), None);
+}
+
+#[test]
+fn a_global_service_that_has_changed_during_its_absence_returns_to_an_older_worker() {
+    let mut sim = converted_with(ServiceSpec {
+        mode: ServiceMode::Global,
+        ..spec("a", 1)
+    });
+    sim.node_seen(2, NodeState::Down);
+    sim.update(image("b"));
+    sim.run(60);
+    sim.node_seen(2, NodeState::Ready);
+    sim.run(60);
+    assert_eq!(sim.images(), ["b"; 2]);
 }
 
 #[test]

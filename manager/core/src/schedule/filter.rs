@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use model::object::{Availability, Node, NodeRole, NodeState, PortInUse, Service, Task};
+use model::object::{Availability, Node, NodeRole, NodeState, PortInUse, Service, SlotKey, Task};
 use model::spec::{ATTACHMENT_LABEL, TaskSpec, UpdateOrder};
 use model::task_state::DesiredState;
 use model::{Level, NodeId, ServiceId, Timestamp};
@@ -165,7 +165,8 @@ impl Requirements {
     fn leaves_to_upgraded(&self, state: &State, node: &Node, task: &Task) -> bool {
         let can_take =
             |other: &Arc<Node>| !self.is_too_new_for(other) && check_by(state, other, task, self).is_none();
-        self.is_too_new_for(node) && state.nodes().any(can_take)
+        let may_go_elsewhere = matches!(task.slot, SlotKey::Replica(_));
+        self.is_too_new_for(node) && may_go_elsewhere && state.nodes().any(can_take)
     }
 
     fn keeps_off(&self, state: &State, node: &Node) -> bool {
@@ -248,22 +249,23 @@ pub(crate) fn is_new_spec(state: &State, id: ServiceId, spec: &TaskSpec) -> bool
     let Some(converted_at) = state.cluster().and_then(|cluster| cluster.converted_at) else {
         return false;
     };
-    // A restart changes only this counter.
-    let is_same = |own: &TaskSpec| {
-        let restarted = || TaskSpec {
-            force_update: spec.force_update,
-            ..own.clone()
-        };
-        own.runs_like(spec) || (own.force_update != spec.force_update && restarted().runs_like(spec))
-    };
     let had_it = |service: &Arc<Service>| {
         let present = (service.origin.as_ref().map(|origin| origin.at), &service.spec);
         let earlier = (service.history.iter()).map(|revision| (Some(revision.origin.at), &revision.spec));
         (std::iter::once(present).chain(earlier))
-            .any(|(at, own)| at <= Some(converted_at) && is_same(&own.task))
+            .any(|(at, own)| at <= Some(converted_at) && is_same_but_restarted(&own.task, spec))
     };
     !state.service(id).is_some_and(had_it)
         && !(spec.containers()).any(|own| own.labels.contains_key(ATTACHMENT_LABEL))
+}
+
+/// Whether two specs give the same containers, apart from the counter of restarts.
+pub(crate) fn is_same_but_restarted(old: &TaskSpec, new: &TaskSpec) -> bool {
+    let restarted = || TaskSpec {
+        force_update: new.force_update,
+        ..old.clone()
+    };
+    old.runs_like(new) || (old.force_update != new.force_update && restarted().runs_like(new))
 }
 
 fn cannot_encrypt(node: &Node, task: &Task) -> bool {

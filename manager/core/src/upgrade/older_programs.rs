@@ -135,13 +135,16 @@ fn changes_role(state: &State, new: &Node, role: NodeRole) -> bool {
 fn check_service(state: &State, new: &Service) -> Result<(), Refusal> {
     let stored = state.service(new.id);
     let spec = &new.spec.task;
-    if stored.is_some_and(|stored| stored.spec.task == *spec) || !filter::is_new_spec(state, new.id, spec) {
+    if stored.is_some_and(|stored| filter::is_same_but_restarted(&stored.spec.task, spec))
+        || !filter::is_new_spec(state, new.id, spec)
+    {
         return Ok(());
     }
     let (older, upgraded): (Vec<&Arc<Node>>, Vec<_>) = (state.nodes())
         .filter(|node| node.status.state != NodeState::Down)
         .partition(|node| filter::runs_older_program(state, node));
-    let suits = |node: &Node| node.spec.availability == Availability::Active && filter::suits(node, spec);
+    let suits =
+        |node: &Node| node.spec.availability == Availability::Active && filter::may_run(state, node, new);
     let needs_older = new.spec.mode.is_global() || !upgraded.iter().any(|node| suits(node));
     let has_task =
         |node: &Node| (state.tasks_of_node(node.id)).any(|t| t.service == new.id && t.desired.is_live());
