@@ -171,9 +171,12 @@ pub(crate) async fn run(
             );
             return;
         };
+        // The manager on this node learns of a new leader from Raft, and ends the session. An announcement may come from the leader of an
+        // earlier epoch, which would learn the Raft ID of this manager from the registration, and send it the old log.
+        let is_own_manager = Some(manager.0) == context.keychain.node();
         let ended = tokio::select! {
             result = serve(context, &ingress, &mut tasks, &mut parts, &mut search, &mut failing_since, &manager) => result,
-            leader = next_leader(&context.keychain, &mut announced, Some(manager.0)) => {
+            leader = next_leader(&context.keychain, &mut announced, Some(manager.0)), if !is_own_manager => {
                 next = Some(leader);
                 "another manager has become the leader".into()
             }
