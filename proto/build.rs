@@ -16,6 +16,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "stacks",
         "stack_plan",
         "routes",
+        "results",
         "control",
         "tokens",
         "logins",

@@ -130,6 +130,11 @@ mod problems {
     mod tests;
 }
 
+mod results {
+    mod moment_tests;
+    mod tests;
+}
+
 mod schedule {
     mod placement_tests;
 }

@@ -1,4 +1,4 @@
-//! The rule that says how a service stands after a change, for commands and for the leader.
+//! The rule that says how a service stands after a change.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -11,12 +11,12 @@ use crate::task_state::TaskState;
 use crate::{TaskId, Timestamp};
 
 /// Number of failed tasks in one slot that make a crash loop. With the default restart delay they take 20 s or more.
-pub const CRASHES_MAX: usize = 5;
+const CRASHES_MAX: usize = 5;
 /// Time between two failures of a slot that makes a crash loop, too. Failed health checks take minutes each.
 const CRASHING_MAX: Duration = Duration::from_secs(60);
 
 /// The times of the crashes in each slot.
-pub type SlotCrashes = BTreeMap<SlotKey, BTreeSet<(Timestamp, TaskId)>>;
+type SlotCrashes = BTreeMap<SlotKey, BTreeSet<(Timestamp, TaskId)>>;
 
 /// How far a service is with a change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -48,6 +48,8 @@ pub enum ServiceStanding<'a> {
 pub enum ServiceFault<'a> {
     /// The run has failed, or was replaced.
     Run(&'a JobRun),
+    /// The awaited run has left the history.
+    ForgottenRun,
     /// The task has failed, and its restart policy allows no successor.
     Ended(&'a Task),
     /// The task goes on without one of its containers.
@@ -69,10 +71,10 @@ pub struct ServiceView<'a> {
     pub tasks: Vec<&'a Task>,
     /// Its rollout, unless that was over before the change.
     pub rollout: Option<&'a UpdateStatus>,
-    /// Whether tasks of an earlier spec count too.
-    pub counts_any_spec: bool,
-    /// Whether the change has started a run of a scheduled job.
-    pub awaits_scheduled_run: bool,
+    /// The time of the change.
+    pub since: Timestamp,
+    /// Whether the change has started a run by hand. Only that run counts then, also if the job has a schedule.
+    pub awaits_run: bool,
 }
 
 impl<'a> ServiceView<'a> {
@@ -84,8 +86,8 @@ impl<'a> ServiceView<'a> {
             service,
             tasks,
             rollout: service.update.as_ref().filter(counts),
-            counts_any_spec: false,
-            awaits_scheduled_run: false,
+            since,
+            awaits_run: false,
         }
     }
 
@@ -101,12 +103,8 @@ impl<'a> ServiceView<'a> {
     /// How the service stands.
     pub fn standing(&self) -> ServiceStanding<'a> {
         let service = self.service;
-        if service.is_stopped {
-            let newest = service.job.as_ref().and_then(|job| job.runs.last());
-            return match newest.filter(|run| self.awaits_scheduled_run && run.state != RunState::Completed) {
-                Some(run) => ServiceStanding::Failed(ServiceFault::Run(run)),
-                None => ServiceStanding::Stopped,
-            };
+        if service.is_stopped && !self.awaits_run {
+            return ServiceStanding::Stopped;
         }
         if service.spec.mode.is_job() {
             return self.of_job();
@@ -186,23 +184,36 @@ impl<'a> ServiceView<'a> {
             && self.service.spec.update.failure_action == FailureAction::Rollback
     }
 
+    /// The run that decides about the change: the one that it has started by hand, or else the newest one of a job without a schedule.
+    pub fn run(&self) -> Option<&'a JobRun> {
+        let runs = &self.service.job.as_ref()?.runs;
+        if self.awaits_run {
+            (runs.iter()).rfind(|run| run.started_at == self.since && run.due_at.is_none())
+        } else {
+            runs.last().filter(|_| self.service.spec.schedule.is_none())
+        }
+    }
+
     fn of_job(&self) -> ServiceStanding<'a> {
-        let (spec, Some(job)) = (&self.service.spec, &self.service.job) else {
-            return ServiceStanding::Busy;
-        };
-        let waits = self.awaits_scheduled_run || spec.schedule.is_none();
-        let Some(run) = job.runs.last().filter(|_| waits) else {
-            return ServiceStanding::Scheduled;
+        let spec = &self.service.spec;
+        let Some(run) = self.run() else {
+            return if self.awaits_run {
+                ServiceStanding::Failed(ServiceFault::ForgottenRun)
+            } else {
+                ServiceStanding::Scheduled
+            };
         };
         if run.ended_at.is_none() {
             return ServiceStanding::Busy;
         }
-        if let ServiceMode::ReplicatedJob { completions, .. } = spec.mode {
-            if completions == 0 && run.state == RunState::Failed && !self.awaits_scheduled_run {
+        if let ServiceMode::ReplicatedJob { completions, .. } = spec.mode
+            && !self.awaits_run
+        {
+            if completions == 0 && run.state == RunState::Failed {
                 return ServiceStanding::Skipped;
             }
             // The number of completions was increased after the run ended, so the run continues.
-            if spec.schedule.is_none() && run.completed + run.failed < completions {
+            if run.completed + run.failed < completions {
                 return ServiceStanding::Busy;
             }
         }
@@ -269,7 +280,7 @@ impl<'a> ServiceView<'a> {
             return completion.unwrap_or_default();
         }
         let whole = tasks().filter(|t| t.broken_companion().is_none());
-        let (running, _) = service.count(whole.filter(|t| self.counts_any_spec || service.is_current(t)));
+        let (running, _) = service.count(whole.filter(|t| service.is_current(t)));
         let (done, wanted) = completion.unwrap_or_else(|| (0, service.count(tasks()).1));
         (running + done, wanted)
     }
@@ -305,8 +316,8 @@ impl<'a> ServiceView<'a> {
         newest.into_iter().find(is_final).filter(|_| is_short)
     }
 
-    /// Whether the tasks of a slot fail again and again, and none of them runs at present.
-    pub fn is_crash_loop(&self, crashes: &SlotCrashes) -> bool {
+    /// Whether the tasks of a slot have failed again and again from the time `since` on, and none of them runs at present.
+    pub fn is_crash_loop(&self, since: Timestamp) -> bool {
         let deadline = self.service.spec.update.progress_deadline;
         let limit = if self.takes_routes() && !deadline.is_zero() {
             deadline.min(CRASHING_MAX)
@@ -332,11 +343,11 @@ impl<'a> ServiceView<'a> {
             self.tasks()
                 .any(|t| t.slot == slot && has_begun(t) && self.service.is_current(t))
         };
-        crashes.iter().any(|(slot, ends)| is_loop(ends) && !runs(*slot))
+        (self.stored_crashes(since).iter()).any(|(slot, ends)| is_loop(ends) && !runs(*slot))
     }
 
     /// The crashes from the time `since` on that the stored tasks show.
-    pub fn stored_crashes(&self, since: Timestamp) -> SlotCrashes {
+    fn stored_crashes(&self, since: Timestamp) -> SlotCrashes {
         let mut crashes = SlotCrashes::new();
         for task in self.current() {
             let mut note = |at: Timestamp| {

@@ -244,7 +244,7 @@ classify! {
     types::Network { id, meta, spec, subnets, vni, owner }
     types::Secret { id, meta, spec, owner, is_earlier }
     types::Config { id, meta, spec, owner, is_earlier }
-    types::DeployRecord { revision, index, kind, result, stage, started_at_ms, ended_at_ms, cause, author: nothing, awaited, blamed, back_to, leaves_faults, is_atomic, may_go_back, time_limit_ns, way_back }
+    types::DeployRecord { revision, index, kind, result, stage, started_at_ms, ended_at_ms, cause, author: nothing, awaited, blamed, back_to, leaves_faults, has_recovered, is_atomic, may_go_back, time_limit_ns, way_back }
     types::Stack { id, meta, name, oldest, results, history: nothing, pruned, steps: nothing, passed_hooks, home, manual_files, manual_guards }
     types::Certificate {
         id, meta, name, issued: nothing, order: nothing, dns_value: nothing, method, failure: nothing, is_renewal_requested,
@@ -297,6 +297,8 @@ classify! {
     control::RouteCertificate { issuer, is_stand_in, expires_at_ms, error, failures, retry_at_ms, flaw, is_untrusted, note }
     control::ProxyStatus { is_serving, problems, has_route, requests, unnamed, floating }
     control::FloatingStatus { address, holder, is_holder, problem, driver, is_settled, trial_problem }
+    control::AwaitResultReply { outcome, services, serving, causes, next, decided_at_ms, digest, index }
+    control::ServiceOutcome { id, outcome, text, warning, task, stable_in_ms }
     control::ServiceWhyReply { tasks, waiting }
     control::TaskWhy { task, name, message, nodes }
     control::NodeWhy { node, hostname, reason }

@@ -1,174 +1,208 @@
-//! Waits until services have converged, and shows their progress.
+//! Waits for the leader's result of a change, and shows the progress of its services meanwhile.
 
+mod board;
 mod display;
+mod ending;
 mod exit_code;
 mod followed;
-mod job;
 mod missing_files;
-pub(crate) mod own_change;
 mod reason;
-mod waiting;
 mod warned;
 
-use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
-use model::ServiceId;
-use model::object::{Key, Object};
-use model::spec::Dependency;
-use proto::control::{WatchEvent, WatchRequest};
-use proto::shared_specs::SharedSpecs;
+use proto::control::{AwaitResultReply, AwaitResultRequest, Outcome, UpdateReply, WatchEvent, WatchRequest};
 use proto::types::Kind;
-use tonic::Streaming;
+use tokio::sync::mpsc;
+use tokio::time::{sleep, timeout};
+use tonic::{Code, Status};
 
-pub(crate) use display::ProgressOutput;
-pub(crate) use exit_code::{FAILED, INTERRUPTED, ROLLED_BACK, TIMED_OUT};
-pub(crate) use followed::{Target, last_rollout};
+pub(crate) use exit_code::{INTERRUPTED, TIMED_OUT};
 pub(crate) use missing_files::note_start;
-pub(crate) use waiting::{OnCrashes, Waited};
 pub(crate) use warned::note_warned;
 
 use crate::client::{Client, Fail};
-use followed::must_stop;
-use waiting::Waiting;
+use crate::command::service_flags::Wait;
+use board::Board;
+use display::ProgressOutput;
 
-/// Waits until a service has converged, and returns the exit code of the command.
-pub(crate) async fn wait(
-    client: &Client,
-    target: &Target<'_>,
-    timeout: Option<Duration>,
-    output: &ProgressOutput,
-) -> Result<u8, Fail> {
-    let waited = wait_for_all(
-        client,
-        std::slice::from_ref(target),
-        timeout,
-        output,
-        OnCrashes::KeepWaiting,
-    );
-    Ok(waited.await?.code)
+/// Pause before a failed call is repeated.
+const RETRY_PAUSE: Duration = Duration::from_millis(500);
+/// Longest time without an answer of a leader, for a command without `--timeout`.
+const OUTAGE_MAX: Duration = Duration::from_secs(600);
+/// Time without an answer after which the command says so. An election takes less.
+const OUTAGE_NOTED: Duration = Duration::from_secs(5);
+/// Longest wait for the watch to catch up with a report, and for a last report after `--timeout`.
+const LAG_MAX: Duration = Duration::from_secs(1);
+
+/// A change that a command has made.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct AwaitedChange {
+    /// What the leader needs to judge it.
+    pub(crate) request: AwaitResultRequest,
+    /// Whether each line of progress begins with the name of its service, also if there is only one.
+    pub(crate) has_labels: bool,
+    /// Whether the leader takes the change back after `--timeout`. The way back then gets the same time again.
+    pub(crate) is_atomic: bool,
 }
 
-/// Longest wait of a project for a silent node, unless the user gives a limit. A daemon that only restarts is back earlier.
-const SILENCE_MAX: Duration = Duration::from_secs(30);
-
-/// Waits until each of the services has converged, is done, has failed, or waits for one that has failed. One watch serves all
-/// of them.
-pub(crate) async fn wait_for_all(
-    client: &Client,
-    targets: &[Target<'_>],
-    timeout: Option<Duration>,
-    output: &ProgressOutput,
-    on_crashes: OnCrashes,
-) -> Result<Waited, Fail> {
-    wait_with_needs(client, targets, &[], timeout, output, on_crashes).await
-}
-
-/// As [`wait_for_all`], for a job that has the dependencies `needs` and is not among the targets.
-pub(crate) async fn wait_with_needs(
-    client: &Client,
-    targets: &[Target<'_>],
-    needs: &[Dependency],
-    timeout: Option<Duration>,
-    output: &ProgressOutput,
-    on_crashes: OnCrashes,
-) -> Result<Waited, Fail> {
-    let deadline = timeout.and_then(|limit| Instant::now().checked_add(limit));
-    let mut by_id = BTreeMap::new();
-    for target in targets {
-        by_id.insert(id_of(client, target, targets.len() > 1).await?, target);
+impl AwaitedChange {
+    /// The change of `services`, given by name or ID, that the leader has answered with `reply`.
+    pub(crate) fn of(services: impl IntoIterator<Item = impl ToString>, reply: &UpdateReply) -> Self {
+        let request = AwaitResultRequest {
+            services: services.into_iter().map(|own| own.to_string()).collect(),
+            decided_at_ms: reply.decided_at_ms,
+            version: reply.version,
+            ..AwaitResultRequest::default()
+        };
+        Self {
+            request,
+            ..Self::default()
+        }
     }
-    let ids: Vec<String> = by_id.keys().map(ToString::to_string).collect();
-    let (service, services) = match ids.as_slice() {
-        [] => return Ok(Waited::default()),
-        [only] => (only.clone(), Vec::new()),
-        _ => (String::new(), ids),
-    };
+
+    /// The last change of `services`, for a command that has no reply with its time.
+    pub(crate) fn last_of(services: impl IntoIterator<Item = impl ToString>) -> Self {
+        Self::of(services, &UpdateReply::default())
+    }
+
+    /// The same change with another goal than its whole result.
+    pub(crate) fn until(mut self, goal: proto::control::Goal) -> Self {
+        self.request.set_goal(goal);
+        self
+    }
+
+    /// Waits for the result, except with `--detach`, and returns the exit code of the command.
+    ///
+    /// # Errors
+    /// The leader refuses the call, or none has answered for [`OUTAGE_MAX`].
+    pub(crate) async fn wait(self, client: &Client, wait: &Wait) -> Result<u8, Fail> {
+        if wait.detach || (self.request.services.is_empty() && self.request.revision == 0) {
+            return Ok(0);
+        }
+        let output = ProgressOutput::new(wait.quiet);
+        let (events, received) = mpsc::channel(1);
+        let services = self.request.services.clone();
+        tokio::select! {
+            code = Box::pin(self.follow(client, wait.timeout, &output, received)) => code,
+            never = Box::pin(watch(client, services, events)) => match never {},
+        }
+    }
+
+    async fn follow(
+        mut self,
+        client: &Client,
+        limit: Option<Duration>,
+        output: &ProgressOutput,
+        mut events: mpsc::Receiver<WatchEvent>,
+    ) -> Result<u8, Fail> {
+        let whole_limit = limit.map(|own| {
+            if self.is_atomic {
+                own.saturating_mul(2)
+            } else {
+                own
+            }
+        });
+        let deadline = whole_limit.and_then(|own| Instant::now().checked_add(own));
+        let patience = limit.map_or(OUTAGE_MAX, |_| Duration::MAX);
+        let mut board = Board::new(output, &self.request, self.has_labels);
+        let mut asking = Box::pin(ask(client, self.request.clone(), patience, output));
+        let mut interrupted = std::pin::pin!(tokio::signal::ctrl_c());
+        let report = loop {
+            let report = tokio::select! {
+                Some(event) = events.recv() => {
+                    board.apply(event)?;
+                    continue;
+                }
+                report = &mut asking => report?,
+                () = sleep_until(deadline) => {
+                    self.request.known = 0;
+                    let last = timeout(LAG_MAX, client.control().await_result(self.request.clone())).await;
+                    break last.ok().and_then(Result::ok).map(tonic::Response::into_inner).unwrap_or_default();
+                }
+                _ = &mut interrupted => {
+                    board.leave();
+                    return Ok(INTERRUPTED);
+                }
+            };
+            // The lines of progress and their warnings come before the result.
+            while board.is_behind(&report)
+                && let Ok(Some(event)) = timeout(LAG_MAX, events.recv()).await
+            {
+                board.apply(event)?;
+            }
+            if report.outcome() != Outcome::Running {
+                break report;
+            }
+            board.show(&report);
+            (self.request.known, self.request.decided_at_ms) = (report.digest, report.decided_at_ms);
+            asking = Box::pin(ask(client, self.request.clone(), patience, output));
+        };
+        board.show(&report);
+        Ok(ending::tell(client, &board, &report).await)
+    }
+}
+
+/// Whether a call may succeed later: the leader changes or is overloaded, or the daemon restarts.
+fn may_pass(status: &Status) -> bool {
+    std::error::Error::source(status).is_some()
+        || matches!(
+            status.code(),
+            Code::Unavailable | Code::DeadlineExceeded | Code::ResourceExhausted | Code::Cancelled
+        )
+}
+
+/// Asks for the next report, and repeats the call for at most `patience`.
+async fn ask(
+    client: &Client,
+    request: AwaitResultRequest,
+    patience: Duration,
+    output: &ProgressOutput,
+) -> Result<AwaitResultReply, Status> {
+    let (mut failed_at, mut has_warned) = (None, false);
+    loop {
+        let status = match client.control().await_result(request.clone()).await {
+            Ok(reply) => return Ok(reply.into_inner()),
+            Err(status) => status,
+        };
+        let outage = failed_at.get_or_insert_with(Instant::now).elapsed();
+        if !may_pass(&status) || outage >= patience {
+            return Err(status);
+        }
+        if outage >= OUTAGE_NOTED && !std::mem::replace(&mut has_warned, true) {
+            let why = Fail::from(status).message;
+            output.warn(&format!(
+                "Warning: the change is stored, and this command waits for the leader's answer: {why}"
+            ));
+        }
+        sleep(RETRY_PAUSE).await;
+    }
+}
+
+/// Sends the changes of services and their tasks to `events`. A watch that ends begins again; the result does not depend on it.
+async fn watch(client: &Client, services: Vec<String>, events: mpsc::Sender<WatchEvent>) -> Infallible {
     let request = WatchRequest {
         kinds: vec![Kind::Service.into(), Kind::Task.into()],
-        service,
         services,
-        without_objects: false,
         shares_specs: true,
-    };
-    let mut events = client.control().watch(request).await?.into_inner();
-    let mut waiting = Waiting::new(by_id, output, on_crashes);
-    waiting.needs = needs;
-    // The nodes matter only for a project, or after a task has been told to stop.
-    let (mut nodes, mut has_asked) = (None, false);
-    let (mut silence_ends, mut takeover_ends): (Option<Instant>, Option<Instant>) = (None, None);
-    let interrupted = tokio::signal::ctrl_c();
-    tokio::pin!(interrupted);
-    loop {
-        tokio::select! {
-            event = events.message() => {
-                let event = event?.ok_or_else(|| Fail::new("the daemon ended the watch: is it still running?"))?;
-                let changed = SharedSpecs::read_all(event.changed)?;
-                let removed = event.removed.into_iter().map(Key::try_from).collect::<Result<Vec<_>, _>>()?;
-                let stops = |o: &Object| matches!(o, Object::Task(task) if must_stop(task));
-                if !has_asked && (on_crashes != OnCrashes::KeepWaiting || changed.iter().any(stops)) {
-                    has_asked = true;
-                    nodes = watch_nodes(client).await;
-                    waiting.apply_nodes(&next_nodes(&mut nodes).await);
-                }
-                missing_files::warn(&changed, event.snapshot);
-                waiting.apply(event.snapshot, changed, &removed)?;
-            }
-            changed = next_nodes(&mut nodes), if nodes.is_some() => waiting.apply_nodes(&changed),
-            () = sleep_until(waiting.next_stable_at()) => waiting.pass_time(Instant::now()),
-            () = sleep_until(deadline.or(silence_ends).or(takeover_ends)) => {
-                if let Some(host) = waiting.awaited_host() {
-                    output.warn(&format!("node {host} does not answer: start its daemon, and repeat the command"));
-                }
-                return Ok(waiting.stop(TIMED_OUT, |service| {
-                    let (name, why) = (service.name(), service.reason());
-                    format!("service {name} did not converge in time{why}; it goes on in the background: `rswarm service ps {name}` shows more")
-                }));
-            }
-            _ = &mut interrupted => {
-                return Ok(waiting.stop(INTERRUPTED, |service| {
-                    format!("Operation continuing in background: `rswarm service ps {}` shows how far it is", service.name())
-                }));
-            }
-        }
-        if let Some(waited) = waiting.result() {
-            return Ok(waited);
-        }
-        let end = |known: Option<Instant>, time: Duration| known.unwrap_or_else(|| Instant::now() + time);
-        silence_ends = waiting.awaited_host().map(|_| end(silence_ends, SILENCE_MAX));
-        takeover_ends = waiting.takeover_patience().map(|time| end(takeover_ends, time));
-    }
-}
-
-/// Watches all nodes; `None` if the daemon refuses that.
-async fn watch_nodes(client: &Client) -> Option<Streaming<WatchEvent>> {
-    let request = WatchRequest {
-        kinds: vec![Kind::Node.into()],
         ..WatchRequest::default()
     };
-    Some(client.control().watch(request).await.ok()?.into_inner())
-}
-
-/// The nodes of the next event. A watch that has ended is dropped.
-async fn next_nodes(watch: &mut Option<Streaming<WatchEvent>>) -> Vec<Object> {
-    if let Some(events) = watch.as_mut()
-        && let Ok(Some(event)) = events.message().await
-    {
-        return SharedSpecs::read_all(event.changed).unwrap_or_default();
+    // Without a name, the watch would have all services.
+    while !request.services.is_empty() {
+        match client.control().watch(request.clone()).await {
+            Ok(mut stream) => {
+                while let Ok(Some(event)) = stream.get_mut().message().await
+                    && events.send(event).await.is_ok()
+                {}
+            }
+            Err(status) if may_pass(&status) => {}
+            Err(_) => break,
+        }
+        sleep(RETRY_PAUSE).await;
     }
-    *watch = None;
-    Vec::new()
-}
-
-/// The ID of a service. The many services of a stack come with their IDs, and need no call each.
-async fn id_of(client: &Client, target: &Target<'_>, is_one_of_many: bool) -> Result<ServiceId, Fail> {
-    if let (true, Ok(id)) = (is_one_of_many, target.service.parse()) {
-        return Ok(id);
-    }
-    match client.get(Kind::Service, target.service).await? {
-        Object::Service(service) => Ok(service.id),
-        _ => Err(Fail::new("the daemon answered another kind of object")),
-    }
+    drop(events);
+    std::future::pending().await
 }
 
 /// Sleeps until a time, or for ever.

@@ -141,6 +141,15 @@ pub fn deploy_duration(record: &proto::types::DeployRecord) -> String {
     model::units::format_duration(std::time::Duration::from_secs(ms.div_ceil(1000)))
 }
 
+/// The result of a revision in one or two words. A failure does not turn into `succeeded` when its services heal by themselves.
+pub fn deploy_result(record: &proto::types::DeployRecord) -> &'static str {
+    if record.has_recovered {
+        "recovered"
+    } else {
+        model::object::DeployResult::from(record.result()).as_str()
+    }
+}
+
 /// The changed objects of a revision in one line, without the name of the stack before each.
 pub fn stack_changes(revision: &StackRevisionSummary) -> String {
     let prefix = format!("{}_", revision.namespace);

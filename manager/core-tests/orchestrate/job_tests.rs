@@ -396,7 +396,7 @@ fn a_stop_fails_only_the_command_that_awaits_the_run() {
     sim.admit(made);
     let mut view = ServiceView::since(web(&sim), Vec::new(), sim.now);
     assert!(matches!(view.standing(), ServiceStanding::Stopped));
-    view.awaits_scheduled_run = true;
+    (view.awaits_run, view.since) = (true, status(&sim).runs[0].started_at);
     assert!(matches!(view.standing(), ServiceStanding::Failed(_)));
 }
 

@@ -27,6 +27,8 @@ pub struct Admitted {
     pub changes: Vec<StackChange>,
     /// The volumes that the client removes next, so that their protection needs no warning.
     pub leaving_volumes: Vec<String>,
+    /// The time of the decision, by the clock of the log. The leader's queue sets it, and a command names it to wait for the result.
+    pub decided_at: Timestamp,
 }
 
 impl Admitted {

@@ -32,6 +32,9 @@ pub mod upgrade;
 // The revisions of stacks get their results.
 pub mod deploys;
 
+// A waiting command learns how its change stands.
+pub mod results;
+
 // The leader's loop: changes of the state become the next transaction.
 pub mod plan;
 

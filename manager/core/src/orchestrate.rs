@@ -48,7 +48,7 @@ pub(crate) use begun::has_reached_all_slots;
 pub(crate) use kept_files::only_restarts;
 pub(crate) use lost::{give_up, has_run, holds_slot};
 pub(crate) use node::enforce_node;
-pub(crate) use node_wait::NodeWait;
+pub(crate) use node_wait::{NodeWait, PATIENCE as NODE_PATIENCE};
 pub use restart::{Restart, ended_by_itself, restart_after};
 pub(crate) use route_handover::{RouteTakers, may_run_twice};
 pub(crate) use start_rules::{lost_restart, names_other_restart};

@@ -57,6 +57,8 @@ pub struct Answer {
     pub warnings: Vec<String>,
     /// For a stack: what happened to each of its objects.
     pub changes: Vec<StackChange>,
+    /// The time of the decision, by the clock of the log.
+    pub decided_at: Timestamp,
 }
 
 /// What happened to one object of a stack when the stack was deployed or removed.

@@ -81,6 +81,8 @@ pub struct DeployRecord {
     pub back_to: Option<u64>,
     /// Whether, at its success, another service had not recovered from an earlier change.
     pub leaves_faults: bool,
+    /// Whether it had failed, and its services have healed without a user. The cause is that of the failure.
+    pub has_recovered: bool,
     /// Whether the user asked for a rollback after a failure.
     pub is_atomic: bool,
     /// Whether the leader has yet to decide about that rollback.
@@ -100,6 +102,16 @@ impl DeployRecord {
     /// Whether this is an atomic deploy that has failed, whether or not it has gone back.
     pub fn is_failed_atomic(&self) -> bool {
         self.is_atomic && matches!(self.result, DeployResult::Failed | DeployResult::RolledBack)
+    }
+
+    /// Sets the final result of a success. With `has_recovered`, the record keeps the cause of its failure.
+    pub fn succeed(&mut self, has_recovered: bool) {
+        let cause = std::mem::take(&mut self.cause);
+        self.has_recovered = has_recovered;
+        self.close(
+            DeployResult::Succeeded,
+            if has_recovered { cause } else { String::new() },
+        );
     }
 
     /// Sets a final result.

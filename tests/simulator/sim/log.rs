@@ -91,6 +91,7 @@ impl Cluster {
             keys: Vec::new(),
             warnings: Vec::new(),
             changes: Vec::new(),
+            decided_at: self.now,
         };
         (txn.actions).extend(record.into_iter().chain([Action::Answer(Arc::new(answer))]));
         txn

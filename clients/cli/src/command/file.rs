@@ -13,10 +13,9 @@ use serde_json::json;
 use crate::client::{Client, Fail};
 use crate::command::network::pairs;
 use crate::command::remove::remove_each;
-use crate::command::service::wait_for_all;
 use crate::command::service_flags::Wait;
 use crate::pretty;
-use crate::progress::{OnCrashes, Target, last_rollout};
+use crate::progress::AwaitedChange;
 use crate::render::{self, InspectArgs, Inspected, ListArgs};
 
 // The arguments that give a secret its content.
@@ -178,24 +177,13 @@ async fn replace(client: &Client, kind: Kind, name: String, file: &str, wait: &W
         version: 0,
         data: Some(read(kind, file)?),
     };
-    let mut services = client.services(&[]).await?;
     let reply = client.control().replace_file(request).await?.into_inner();
     reply.warnings.iter().for_each(|warning| render::warn(warning));
     render::line(name);
-    services.retain(|(service, ..)| !service.is_stopped && reply.services.contains(&service.spec.name));
-    if services.is_empty() {
-        return Ok(0);
-    }
-    let ids = Vec::from_iter(services.iter().map(|(service, ..)| service.id.to_string()));
-    let targets = Vec::from_iter(services.iter().zip(&ids).map(|((service, ..), id)| Target {
-        service: id,
-        label: &service.spec.name,
-        known: last_rollout(service),
-        by_hand: false,
-    }));
-    Ok(wait_for_all(client, &targets, wait, OnCrashes::GiveUp)
-        .await?
-        .code)
+    let mut change = AwaitedChange::last_of(reply.services);
+    (change.request.version, change.request.decided_at_ms) = (reply.version, reply.decided_at_ms);
+    change.has_labels = true;
+    change.wait(client, wait).await
 }
 
 async fn create(

@@ -7,7 +7,7 @@ use model::Timestamp;
 use model::object::Service;
 use model::spec::{Concurrency, HISTORY_DEFAULT, Schedule, ServiceMode, ServiceSpec};
 use model::units::{format_duration, parse_duration};
-use proto::control::RunJobRequest;
+use proto::control::{RunJobRequest, UpdateReply};
 use serde_json::json;
 
 use crate::choice::choice;
@@ -108,12 +108,11 @@ impl JobArgs {
 }
 
 /// Starts a run of a job.
-pub(crate) async fn run(client: &Client, service: &str) -> Result<(), Fail> {
+pub(crate) async fn run(client: &Client, service: &str) -> Result<UpdateReply, Fail> {
     let request = RunJobRequest {
         reference: service.to_owned(),
     };
-    client.control().run_job(request).await?;
-    Ok(())
+    Ok(client.control().run_job(request).await?.into_inner())
 }
 
 /// Returns when a job ran last and when it runs next, as text; empty without such a run.

@@ -4,12 +4,11 @@ use std::sync::Arc;
 
 use client::docker;
 use client::stack::port_warnings;
-use model::Timestamp;
 use model::object::{Object, Service};
 use model::spec::ServiceSpec;
 use proto::control::{
-    CreateRequest, GetRequest, RebalanceServiceRequest, RollbackServiceRequest, Scale, ScaleServicesRequest,
-    Spec, Steer, SteerRolloutRequest, UpdateRequest, spec,
+    CreateReply, CreateRequest, GetRequest, Goal, RebalanceServiceRequest, RollbackServiceRequest, Scale,
+    ScaleServicesRequest, Spec, Steer, SteerRolloutRequest, UpdateReply, UpdateRequest, spec,
 };
 use proto::types::Kind;
 use serde_json::json;
@@ -21,9 +20,9 @@ use crate::command::service_changes::{UpdateArgs, from_update};
 use crate::command::service_flags::{CreateArgs, Wait, from_create};
 use crate::command::service_list::{SERVICE_FILTERS, TASK_FILTERS, ls, task_rows};
 use crate::command::{exec, job, logs, registry, revisions, status};
-use crate::progress::{OnCrashes, ProgressOutput, Target, Waited, last_rollout};
+use crate::pretty;
+use crate::progress::AwaitedChange;
 use crate::render::{self, InspectArgs, Inspected, ListArgs};
-use crate::{pretty, progress};
 
 /// Manage services
 #[derive(clap::Subcommand)]
@@ -141,71 +140,6 @@ pub(crate) enum Command {
     Exec(exec::ServiceExecArgs),
 }
 
-/// Waits for the only service of a command, except with `--detach`. For `known`, see [`Target`].
-pub(crate) async fn wait_for_service(
-    client: &Client,
-    service: &str,
-    known: Option<Timestamp>,
-    wait: &Wait,
-) -> Result<u8, Fail> {
-    let target = Target {
-        service,
-        label: "",
-        known,
-        by_hand: false,
-    };
-    wait_unless_detached(client, &target, wait, &ProgressOutput::new(wait.quiet)).await
-}
-
-/// Waits for an update of `old` that was based on the spec number `base`. It fails if a later change has replaced it.
-async fn wait_for_update(
-    client: &Client,
-    service: &str,
-    old: &Service,
-    base: u64,
-    wait: &Wait,
-) -> Result<u8, Fail> {
-    if wait.detach {
-        return Ok(0);
-    }
-    let updated = get(client, service).await?;
-    match wait_for_service(client, service, last_rollout(old), wait).await? {
-        0 => Ok(progress::own_change::of_update(
-            base,
-            &updated,
-            &*get(client, service).await?,
-        )),
-        code => Ok(code),
-    }
-}
-
-/// Waits until a service has converged, except with `--detach`. Returns the exit code.
-pub(crate) async fn wait_unless_detached(
-    client: &Client,
-    target: &Target<'_>,
-    wait: &Wait,
-    output: &ProgressOutput,
-) -> Result<u8, Fail> {
-    if wait.detach {
-        return Ok(0);
-    }
-    progress::wait(client, target, wait.timeout, output).await
-}
-
-/// Waits for the services of a stack, except with `--detach`. The targets contain their IDs.
-pub(crate) async fn wait_for_all(
-    client: &Client,
-    targets: &[Target<'_>],
-    wait: &Wait,
-    on_crashes: OnCrashes,
-) -> Result<Waited, Fail> {
-    if wait.detach {
-        return Ok(Waited::default());
-    }
-    let output = ProgressOutput::new(wait.quiet);
-    progress::wait_for_all(client, targets, wait.timeout, &output, on_crashes).await
-}
-
 async fn get(client: &Client, reference: &str) -> Result<Arc<Service>, Fail> {
     match client.get(Kind::Service, reference).await? {
         Object::Service(s) => Ok(s),
@@ -213,13 +147,13 @@ async fn get(client: &Client, reference: &str) -> Result<Arc<Service>, Fail> {
     }
 }
 
-/// Creates a service and returns its id. The manager adds the current digest to the name of the image, except with
+/// Creates a service. The manager adds the current digest to the name of the image, except with
 /// `no_resolve_image`.
 pub(crate) async fn create(
     client: &Client,
     spec: &ServiceSpec,
     no_resolve_image: bool,
-) -> Result<String, Fail> {
+) -> Result<CreateReply, Fail> {
     let request = CreateRequest {
         spec: Some(Spec {
             spec: Some(spec::Spec::Service(spec.into())),
@@ -231,7 +165,7 @@ pub(crate) async fn create(
         .warnings
         .iter()
         .for_each(|w| render::progress(&format!("Warning: {w}")));
-    Ok(reply.id)
+    Ok(reply)
 }
 
 async fn warn_of_ports(client: &Client, new: &ServiceSpec, deployed: &[Arc<Service>]) {
@@ -246,10 +180,12 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
             let mut spec = from_create(&args)?;
             let resolve = !args.spec.no_resolve_image;
             registry::prepare(client, &mut spec, None, resolve, args.spec.with_registry_auth).await?;
-            let id = create(client, &spec, !resolve).await?;
-            render::line(&id);
+            let created = create(client, &spec, !resolve).await?;
+            render::line(&created.id);
             warn_of_ports(client, &spec, &[]).await;
-            return wait_for_service(client, &id, None, &args.spec.wait).await;
+            let mut change = AwaitedChange::last_of([created.id]);
+            (change.request.version, change.request.decided_at_ms) = (created.version, created.decided_at_ms);
+            return change.wait(client, &args.spec.wait).await;
         }
         Command::Update(args) => {
             let old = get(client, &args.service).await?;
@@ -278,7 +214,6 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
                 no_resolve_image: args.spec.no_resolve_image || keeps_image,
                 image_for_new_tasks,
             };
-            let mut base = old.spec_version;
             let mut result = client.control().update(request.clone()).await;
             // An active rollout changes the service all the time, so the version can be outdated. Apply the options to the
             // current spec and try again.
@@ -287,7 +222,6 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
                     break;
                 }
                 let now = get(client, &args.service).await?;
-                base = now.spec_version;
                 let mut new = from_update(&args, &now.spec)?;
                 new.task.container.image.clone_from(&image);
                 new.renews_image = renews_image;
@@ -303,8 +237,8 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
                     })
                     .await;
             }
-            result?
-                .into_inner()
+            let reply = result?.into_inner();
+            reply
                 .warnings
                 .iter()
                 .for_each(|w| render::progress(&format!("Warning: {w}")));
@@ -317,7 +251,9 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
             }
             render::line(&args.service);
             warn_of_ports(client, &new, std::slice::from_ref(&old)).await;
-            return wait_for_update(client, &args.service, &old, base, &args.spec.wait).await;
+            return AwaitedChange::of([old.id], &reply)
+                .wait(client, &args.spec.wait)
+                .await;
         }
         Command::Ls(args) => ls(client, &args).await?,
         Command::Ps { mut list, services } => {
@@ -347,24 +283,15 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
                     replicas: number.parse().map_err(|_| to_error())?,
                 });
             }
-            let mut known = Vec::new();
-            for scale in &list {
-                // The request below reports a missing service, so that the audit log shows what was refused.
-                known.push(match get(client, &scale.reference).await {
-                    Err(fail) if fail.code == Some(tonic::Code::NotFound) => None,
-                    service => last_rollout(&*service?),
-                });
-            }
             let request = ScaleServicesRequest { scales: list.clone() };
             let reply = client.control().scale_services(request).await?;
             reply.get_ref().warnings.iter().for_each(|w| render::warn(w));
             list.iter()
                 .for_each(|s| render::line(format!("{} scaled to {}", s.reference, s.replicas)));
-            let mut worst = 0;
-            for scale in list {
-                worst = worst.max(wait_for_service(client, &scale.reference, known.remove(0), &wait).await?);
-            }
-            return Ok(worst);
+            let services = list.iter().map(|scale| &scale.reference);
+            return AwaitedChange::of(services, reply.get_ref())
+                .wait(client, &wait)
+                .await;
         }
         Command::Restart { wait, services } => return restart(client, &services, &wait).await,
         Command::Why(args) => why(client, &args).await?,
@@ -379,28 +306,16 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
         Command::Pause { service } => {
             steer(client, &service, Steer::Pause, BudgetFlag::default()).await?;
         }
-        Command::Resume(args) => {
-            let known = steer(client, &args.service, Steer::Resume, args.budget).await?;
-            return wait_for_service(client, &args.service, known, &args.wait).await;
-        }
-        Command::Promote(args) => {
-            let known = steer(client, &args.service, Steer::Promote, args.budget).await?;
-            return wait_for_service(client, &args.service, known, &args.wait).await;
-        }
-        Command::Abort(args) => {
-            let known = steer(client, &args.service, Steer::Abort, args.budget).await?;
-            return rollback_exit_code(wait_for_service(client, &args.service, known, &args.wait).await?);
-        }
+        Command::Resume(args) => return steer_and_wait(client, &args, Steer::Resume).await,
+        Command::Promote(args) => return steer_and_wait(client, &args, Steer::Promote).await,
+        Command::Abort(args) => return steer_and_wait(client, &args, Steer::Abort).await,
         Command::Run { wait, service } => {
-            job::run(client, &service).await?;
+            let reply = job::run(client, &service).await?;
             render::line(&service);
-            let target = Target {
-                service: &service,
-                label: "",
-                known: None,
-                by_hand: true,
-            };
-            return wait_unless_detached(client, &target, &wait, &ProgressOutput::new(wait.quiet)).await;
+            return AwaitedChange::of([service], &reply)
+                .until(Goal::Run)
+                .wait(client, &wait)
+                .await;
         }
         Command::Runs { service, format } => job::runs(&*get(client, &service).await?, format)?,
         Command::Rebalance {
@@ -431,8 +346,8 @@ async fn steer(
     service: &str,
     steer: Steer,
     budget: BudgetFlag,
-) -> Result<Option<Timestamp>, Fail> {
-    let found = get(client, service).await?;
+) -> Result<UpdateReply, Fail> {
+    let (found, mut reply) = (get(client, service).await?, UpdateReply::default());
     // A rollout that waits for the budget is not paused before its deadline.
     let is_active = found.update.as_ref().is_some_and(|u| u.state.is_active());
     if !(budget.ignore_budget && steer == Steer::Resume && is_active) {
@@ -441,12 +356,19 @@ async fn steer(
             version: 0,
             steer: steer.into(),
         };
-        let reply = client.control().steer_rollout(request).await?;
-        reply.get_ref().warnings.iter().for_each(|w| render::warn(w));
+        reply = client.control().steer_rollout(request).await?.into_inner();
+        reply.warnings.iter().for_each(|w| render::warn(w));
     }
     budget.apply(client, service).await?;
     render::line(service);
-    Ok(last_rollout(&found))
+    Ok(reply)
+}
+
+async fn steer_and_wait(client: &Client, args: &SteerArgs, how: Steer) -> Result<u8, Fail> {
+    let reply = steer(client, &args.service, how, args.budget).await?;
+    AwaitedChange::of([&args.service], &reply)
+        .wait(client, &args.wait)
+        .await
 }
 
 // Options of `service why`.
@@ -561,22 +483,10 @@ async fn restart(client: &Client, references: &[String], wait: &Wait) -> Result<
         }
         render::line(*reference);
         if !old.is_asleep && old.spec.mode.replicas() != Some(0) {
-            targets.push(Target {
-                service: id,
-                label: if services.len() > 1 {
-                    old.spec.name.as_str()
-                } else {
-                    ""
-                },
-                known: last_rollout(old),
-                by_hand: false,
-            });
+            targets.push(id);
         }
     }
-    // The start of a stopped service has no rollout whose failure would end the wait.
-    Ok(wait_for_all(client, &targets, wait, OnCrashes::GiveUp)
-        .await?
-        .code)
+    AwaitedChange::last_of(targets).wait(client, wait).await
 }
 
 async fn roll_back(
@@ -591,7 +501,6 @@ async fn roll_back(
             "there is no revision 0: `rswarm service history {service}` shows those there are"
         )));
     }
-    let known = last_rollout(&*get(client, service).await?);
     let reply = client
         .control()
         .rollback_service(RollbackServiceRequest {
@@ -603,13 +512,7 @@ async fn roll_back(
     reply.get_ref().warnings.iter().for_each(|w| render::warn(w));
     budget.apply(client, service).await?;
     render::line(service);
-    rollback_exit_code(wait_for_service(client, service, known, wait).await?)
-}
-
-/// Returns the exit code of a command whose purpose is a rollback: a completed rollback is a success.
-fn rollback_exit_code(code: u8) -> Result<u8, Fail> {
-    match code {
-        progress::ROLLED_BACK => Ok(0),
-        code => Ok(code),
-    }
+    AwaitedChange::of([service], reply.get_ref())
+        .wait(client, wait)
+        .await
 }

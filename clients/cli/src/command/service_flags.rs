@@ -89,6 +89,17 @@ pub(crate) struct Wait {
     pub(crate) timeout: Option<Duration>,
 }
 
+impl Wait {
+    /// A wait without lines of progress, for at most `timeout`.
+    pub(crate) fn quiet(timeout: Option<Duration>) -> Self {
+        Self {
+            detach: false,
+            quiet: true,
+            timeout,
+        }
+    }
+}
+
 // Options of both `service create` and `service update`. They have Docker's names and meaning where Docker has them.
 #[derive(clap::Args, Default)]
 pub(crate) struct SpecArgs {

@@ -3,7 +3,6 @@
 mod added_replicas;
 pub(super) mod apply;
 pub(super) mod args;
-mod atomic;
 mod chart_args;
 mod config;
 pub(super) mod expiry;

@@ -12,7 +12,7 @@ use model::object::{Service, SlotKey, Task};
 use model::task_state::TaskState;
 
 use super::reason::reason;
-use super::{job, warned};
+use super::warned;
 use crate::render;
 
 /// Maximum number of tasks, or of services, with their own progress bars, as in Docker.
@@ -22,7 +22,7 @@ pub(super) const BARS_MAX: usize = 20;
 const REASONS_MAX: usize = 20;
 
 /// The output for progress. All services of one command share it.
-pub(crate) enum ProgressOutput {
+pub(super) enum ProgressOutput {
     /// No output.
     Quiet,
     /// One line for each change.
@@ -33,7 +33,7 @@ pub(crate) enum ProgressOutput {
 
 impl ProgressOutput {
     /// Chooses progress bars if standard output is a terminal, and lines otherwise.
-    pub(crate) fn new(quiet: bool) -> Self {
+    pub(super) fn new(quiet: bool) -> Self {
         if quiet {
             Self::Quiet
         } else if std::io::stdout().is_terminal() {
@@ -96,7 +96,7 @@ impl ToldError {
 pub(super) struct Display<'a> {
     output: &'a ProgressOutput,
     /// Name of the service before each line; empty if the command waits for one service only.
-    label: &'a str,
+    label: String,
     /// Whether the service is one of many. Then it has no bar, and only its problems and its result get a line.
     is_brief: bool,
     /// Whether the beginning of a rollback was shown.
@@ -112,7 +112,7 @@ pub(super) struct Display<'a> {
 }
 
 impl<'a> Display<'a> {
-    pub(super) fn new(output: &'a ProgressOutput, label: &'a str, is_brief: bool) -> Self {
+    pub(super) fn new(output: &'a ProgressOutput, label: String, is_brief: bool) -> Self {
         Self {
             is_brief,
             has_told_rollback: false,
@@ -196,7 +196,7 @@ impl<'a> Display<'a> {
                 let title = if self.label.is_empty() {
                     "overall progress"
                 } else {
-                    self.label
+                    &self.label
                 };
                 let head = self.head.get_or_insert_with(|| {
                     drawn.set(true);
@@ -276,7 +276,7 @@ fn update_task_bars(
 ) {
     let mut newest: BTreeMap<SlotKey, &Task> = BTreeMap::new();
     let wanted = tasks.values().filter(|t| t.desired.is_live());
-    let run = job::newest(service).map_or(0, |r| r.iteration);
+    let run = service.job.as_ref().map_or(0, |job| job.iteration);
     for task in wanted.filter(|t| service.is_current(t) && t.iteration == run) {
         let slot = newest.entry(task.slot).or_insert(task);
         if task.meta.created_at >= slot.meta.created_at {

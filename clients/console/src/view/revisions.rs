@@ -24,7 +24,7 @@ pub(crate) fn result(revision: &StackRevisionSummary) -> Markup {
         DeployResult::Superseded => Tone::Idle,
     };
     html! {
-        (badge(tone, result.as_str())) " " (client::status::deploy_duration(deploy))
+        (badge(tone, client::status::deploy_result(deploy))) " " (client::status::deploy_duration(deploy))
         @if !deploy.cause.is_empty() { div.muted { (deploy.cause) } }
     }
 }

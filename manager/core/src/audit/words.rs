@@ -23,6 +23,7 @@ const COMMANDS: &[(&str, &str)] = &[
     ("SwitchServices", "compose start|stop|restart"),
     ("RunJob", "service run"),
     ("ServiceHistory", "service history"),
+    ("AwaitResult", "service create|update|scale, stack deploy"),
     ("ServiceWhy", "service why"),
     ("DeployStack", "stack deploy"),
     ("RemoveStacks", "stack rm"),

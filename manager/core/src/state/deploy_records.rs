@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::mem::discriminant;
 
 use model::object::{
-    DeployRecord, DeployResult, Key, Object, Service, Stack, StackPoint, StackRevision, UpdateState,
+    DeployRecord, DeployResult, Key, NodeState, Object, Service, Stack, StackPoint, StackRevision,
+    UpdateState,
 };
 use model::spec::{DependencyCondition, ServiceSpec, TaskSpec};
 use model::standing::ServiceView;
@@ -178,8 +179,12 @@ pub(super) fn with_new_result(
             .find(|old| cuts_run(before, old, after.service(old.id).map(|new| &**new)))
             .map(|job| format!(", and has interrupted the run of {}", job.spec.name))
             .unwrap_or_default();
-        if has_succeeded(before, &stack, record, now) {
-            record.close(DeployResult::Succeeded, String::new());
+        // Only the leader's own look knows whether a silent node matters.
+        let all_answer = before
+            .nodes()
+            .all(|node| node.status.state != NodeState::Disconnected);
+        if all_answer && has_succeeded(before, &stack, record, now) {
+            record.succeed(record.result == DeployResult::Failed);
             record.leaves_faults = has_faults(before, (&stack.name, record.revision), now);
         } else if record.result == DeployResult::Failed {
             // If its services heal from now on, that is the work of the new revision.

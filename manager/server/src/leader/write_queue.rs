@@ -315,6 +315,7 @@ fn decide_all(state: &State, now: Timestamp, batch: &mut [QueuedRequest]) -> (Tx
                 continue;
             }
         };
+        admitted.decided_at = now;
         if !admitted.txn.is_empty() {
             let mut txn = std::mem::take(&mut admitted.txn);
             txn.actions
@@ -349,6 +350,7 @@ fn answer(request: RequestId, admitted: &Admitted) -> Action {
         keys: admitted.keys.clone(),
         warnings: admitted.warnings.clone(),
         changes: admitted.changes.clone(),
+        decided_at: admitted.decided_at,
     }))
 }
 
@@ -362,6 +364,7 @@ fn repeated((request, (index, answer)): (RequestId, (u64, &Arc<Answer>))) -> Req
         warnings: answer.warnings.clone(),
         changes: answer.changes.clone(),
         leaving_volumes: Vec::new(),
+        decided_at: answer.decided_at,
     };
     RequestOutcome::Repeated(admitted, index)
 }

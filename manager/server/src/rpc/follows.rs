@@ -110,7 +110,11 @@ impl Follows for FollowsRpc {
         });
         let (admitted, version) = written.await?;
         let warnings = admitted.warnings;
-        Ok(Response::new(wire::UpdateReply { version, warnings }))
+        Ok(Response::new(wire::UpdateReply {
+            version,
+            warnings,
+            ..Default::default()
+        }))
     }
 
     async fn steer_follow(&self, request: Request<wire::SteerFollowRequest>) -> RpcResult<wire::UpdateReply> {
@@ -145,7 +149,11 @@ impl Follows for FollowsRpc {
             _ = self.0.shared.pushes.send(stack);
         }
         let warnings = admitted.warnings;
-        Ok(Response::new(wire::UpdateReply { version, warnings }))
+        Ok(Response::new(wire::UpdateReply {
+            version,
+            warnings,
+            ..Default::default()
+        }))
     }
 
     async fn list_follows(

@@ -162,7 +162,11 @@ impl Logins for LoginsRpc {
         let decide =
             move |state: &State, _, _: &mut _| logins::put_provider(state, &provider, request.may_replace);
         let (Admitted { warnings, .. }, version) = self.manager.write(origin, decide).await?;
-        Ok(Response::new(wire::UpdateReply { version, warnings }))
+        Ok(Response::new(wire::UpdateReply {
+            version,
+            warnings,
+            ..Default::default()
+        }))
     }
 
     async fn remove_providers(
@@ -188,6 +192,7 @@ impl Logins for LoginsRpc {
             id,
             version,
             warnings,
+            ..Default::default()
         }))
     }
 

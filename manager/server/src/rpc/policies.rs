@@ -104,6 +104,10 @@ impl Policies for PoliciesRpc {
         let written = (self.manager).write(origin, move |state, _, _| access::update_policy(state, &changes));
         let (admitted, version) = written.await?;
         let warnings = admitted.warnings;
-        Ok(Response::new(wire::UpdateReply { version, warnings }))
+        Ok(Response::new(wire::UpdateReply {
+            version,
+            warnings,
+            ..Default::default()
+        }))
     }
 }

@@ -145,7 +145,11 @@ impl Receivers for ReceiversRpc {
             }
         });
         let (Admitted { warnings, .. }, version) = written.await?;
-        Ok(Response::new(wire::UpdateReply { version, warnings }))
+        Ok(Response::new(wire::UpdateReply {
+            version,
+            warnings,
+            ..Default::default()
+        }))
     }
 
     async fn remove_receiver(&self, request: Request<wire::ReceiverRequest>) -> RpcResult<wire::UpdateReply> {
@@ -155,7 +159,11 @@ impl Receivers for ReceiversRpc {
             admission::remove(Sight::new(state, &rights), &name)
         });
         let (Admitted { warnings, .. }, version) = written.await?;
-        Ok(Response::new(wire::UpdateReply { version, warnings }))
+        Ok(Response::new(wire::UpdateReply {
+            version,
+            warnings,
+            ..Default::default()
+        }))
     }
 
     async fn list_receivers(
@@ -211,7 +219,11 @@ impl Receivers for ReceiversRpc {
             silences::end(Sight::new(state, &rights), &targets)
         });
         let (Admitted { warnings, .. }, version) = written.await?;
-        Ok(Response::new(wire::UpdateReply { version, warnings }))
+        Ok(Response::new(wire::UpdateReply {
+            version,
+            warnings,
+            ..Default::default()
+        }))
     }
 
     async fn test_receiver(

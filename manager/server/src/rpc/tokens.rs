@@ -170,7 +170,11 @@ fn own_token(origin: &RequestOrigin) -> Result<AccessId, Status> {
 
 fn updated(version: u64) -> Response<wire::UpdateReply> {
     let warnings = Vec::new();
-    Response::new(wire::UpdateReply { version, warnings })
+    Response::new(wire::UpdateReply {
+        version,
+        warnings,
+        ..Default::default()
+    })
 }
 
 impl Tokens for TokensRpc {

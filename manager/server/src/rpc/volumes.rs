@@ -578,6 +578,7 @@ impl Volumes for VolumesRpc {
         Ok(Response::new(wire::UpdateReply {
             version,
             warnings: admitted.warnings,
+            decided_at_ms: admitted.decided_at.0,
         }))
     }
 }

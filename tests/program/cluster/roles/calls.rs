@@ -86,6 +86,7 @@ fn reads(aim: &Aim) -> Vec<Row> {
         row("Watch", Any(Read), m!(c::WatchRequest { kinds: every_kind }), "shop_web"),
         row("Watch", In(Read), m!(c::WatchRequest { service: name("web") }), "KEY="),
         row("ServiceHistory", In(Read), get(Kind::Service, &name("idle")), "KEY="),
+        row("AwaitResult", Any(Read), m!(c::AwaitResultRequest { services: vec![name("idle")] }), ""),
         row("ServiceWhy", In(Read), get(Kind::Service, &name("idle")), ""),
         row("StackHistory", In(Read), m!(c::StackHistoryRequest { namespace: stack }), "_web"),
         row("CompareStack", In(Read), m!(c::CompareStackRequest { namespace: stack, point: first }), "KEY="),

@@ -6,12 +6,13 @@ use client::stack::{self, CommandWords, FoundProject, Machine, NoMessages, Proje
 use model::job::RunState;
 use model::object::Object;
 use model::spec::{Dependency, DependencyCondition, Life, ServiceMode, ServiceSpec};
-use proto::control::Switch;
+use proto::control::{Goal, Switch};
 use proto::types::Kind;
 
 use super::deployed::{Deployed, Member};
 use crate::client::{Client, Fail};
-use crate::progress::{self, OnCrashes, ProgressOutput, Target, last_rollout};
+use crate::command::service_flags::Wait;
+use crate::progress::AwaitedChange;
 use crate::render;
 
 // The services that a command stops.
@@ -275,15 +276,8 @@ pub(super) async fn start(
         .wait_timeout
         .filter(|seconds| *seconds > 0)
         .map(Duration::from_secs);
-    let on_crashes = if args.wait {
-        OnCrashes::GiveUp
-    } else {
-        OnCrashes::GiveUpUnlessStarted
-    };
-    outcome(
-        &missing,
-        wait(client, project, &members, limit, on_crashes).await?,
-    )
+    let goal = if args.wait { Goal::Services } else { Goal::Start };
+    outcome(&missing, wait(client, project, &members, limit, goal).await?)
 }
 
 pub(super) async fn restart(
@@ -317,44 +311,9 @@ pub(super) async fn restart(
     if members.is_empty() {
         return outcome(&missing, 0);
     }
-    let watched = with_awaited(client, project, &members).await?;
     switch(client, project, options, &members, how, args.timeout()).await?;
-    let code = wait(client, project, &watched, None, OnCrashes::GiveUpUnlessStarted).await?;
+    let code = wait(client, project, &members, None, Goal::Start).await?;
     outcome(&missing, code)
-}
-
-/// Adds the dependencies of each service whose present spec has never started. Only their failure ends the wait for it.
-async fn with_awaited<'a>(
-    client: &Client,
-    project: &'a Deployed,
-    members: &[&'a Member],
-) -> Result<Vec<&'a Member>, Fail> {
-    let (mut open, mut watched) = (members.to_vec(), members.to_vec());
-    let mut others = project.choose(&[], false)?;
-    others.retain(|other| members.iter().all(|m| m.key != other.key));
-    while let Some(member) = open.pop() {
-        let service = &member.service;
-        let is_needed = |other: &Member| {
-            service
-                .spec
-                .task
-                .depends_on
-                .iter()
-                .any(|d| d.service == other.service.spec.name)
-        };
-        if others.iter().any(|other| is_needed(other)) {
-            let tasks = client.tasks(&[format!("service={}", service.id)]).await?;
-            if !tasks
-                .iter()
-                .any(|task| task.has_started() && service.is_current(task))
-            {
-                let needed = Vec::from_iter(others.extract_if(.., |other| is_needed(other)));
-                watched.extend_from_slice(&needed);
-                open.extend(needed);
-            }
-        }
-    }
-    Ok(watched)
 }
 
 /// Leaves out the jobs that the command has not touched, if one of them had failed before it, as a hook of an earlier deploy may have.
@@ -395,17 +354,11 @@ async fn wait(
     project: &Deployed,
     members: &[&Member],
     limit: Option<Duration>,
-    on_crashes: OnCrashes,
+    goal: Goal,
 ) -> Result<u8, Fail> {
     let members = without_earlier_failures(client, project, members).await?;
-    let targets = Vec::from_iter(members.iter().map(|member| Target {
-        service: &member.service.spec.name,
-        label: &member.key,
-        known: last_rollout(&member.service),
-        by_hand: false,
-    }));
-    let waited = progress::wait_for_all(client, &targets, limit, &ProgressOutput::Quiet, on_crashes).await?;
-    Ok(waited.code)
+    let change = AwaitedChange::last_of(members.iter().map(|member| member.service.id));
+    change.until(goal).wait(client, &Wait::quiet(limit)).await
 }
 
 /// Removes the jobs of `compose run` that have ended. With `stops`, stops the services, and removes all of their jobs.

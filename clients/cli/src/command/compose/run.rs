@@ -8,7 +8,7 @@ use client::stack::{self, DeployAttempts, FoundProject, Machine, NoMessages, Pro
 use model::compose_names::CONTAINER_NAME_LABEL;
 use model::object::Service;
 use model::spec::{NAME_MAX, STACK_LABEL, ServiceSpec};
-use proto::control::{Change, ListFollowsRequest, StackChange};
+use proto::control::{Change, Goal, ListFollowsRequest, StackChange};
 use proto::types::Kind;
 
 use super::deployed::{Deployed, Member, STAND_IN_LABEL};
@@ -19,12 +19,13 @@ use super::terminal::{is_at_terminal, on_by_default};
 use crate::client::{Client, Fail};
 use crate::command::container::attached::Attachment;
 use crate::command::container::job::{self, Follow};
+use crate::command::service_flags::Wait;
 use crate::command::stack::args::{ChangeArgs, DeployMode};
 use crate::command::stack::terminal::Terminal;
 use crate::command::up::UpOptions;
 use crate::locate::running_tasks;
 use crate::process_streams::View;
-use crate::progress::{self, OnCrashes, ProgressOutput, Target, last_rollout};
+use crate::progress::AwaitedChange;
 use crate::render;
 
 /// Longest wait for a node that can take the job. The managers may first have to learn where its volumes are.
@@ -259,7 +260,7 @@ async fn run_from_files(
     let start = async {
         tokio::select! {
             started = job::wait_for_start(client, id, PLACEMENT_LIMIT) => started.map_err(|error| args.flags.with_way_out(error)),
-            Err(error) = watch_dependencies(client, &spec, &others, &known) => Err(error),
+            Err(error) = watch_dependencies(client, id, &others, reply.decided_at_ms) => Err(error),
         }
     };
     let end = job::follow(client, (id, &spec), start, how);
@@ -305,7 +306,7 @@ async fn run_as_deployed(
         }
     }
     args.flags.apply(&mut spec, &args.words, &around)?;
-    let id = crate::command::service::create(client, &spec, true).await?;
+    let id = crate::command::service::create(client, &spec, true).await?.id;
     let start = async {
         let started = job::wait_for_start(client, &id, PLACEMENT_LIMIT).await;
         started.map_err(|error| args.flags.with_way_out(error))
@@ -391,31 +392,13 @@ pub(super) async fn up_until_end(
 /// Fails if a required condition cannot hold, because the job would wait for it without end.
 async fn watch_dependencies(
     client: &Client,
-    job: &ServiceSpec,
+    job: &str,
     changes: &[&StackChange],
-    before: &[Arc<Service>],
+    decided_at_ms: u64,
 ) -> Result<(), Fail> {
-    let targets = Vec::from_iter(changes.iter().map(|change| {
-        Target {
-            service: &change.id,
-            label: &change.name,
-            known: before
-                .iter()
-                .find(|s| s.spec.name == change.name)
-                .and_then(|s| last_rollout(s)),
-            by_hand: false,
-        }
-    }));
-    let waited = progress::wait_with_needs(
-        client,
-        &targets,
-        &job.task.depends_on,
-        None,
-        &ProgressOutput::Quiet,
-        OnCrashes::GiveUpUnlessStarted,
-    )
-    .await?;
-    match waited.code {
+    let mut change = AwaitedChange::last_of(changes.iter().map(|change| &change.id)).until(Goal::Start);
+    (change.request.dependent, change.request.decided_at_ms) = (job.to_owned(), decided_at_ms);
+    match change.wait(client, &Wait::quiet(None)).await? {
         0 => Ok(()),
         _ => Err(Fail::new(
             "the dependencies of the command did not start: `rswarm compose logs` shows their output",

@@ -113,7 +113,7 @@ async fn try_deploy(
         .as_ref()
         .map(|stack| stack.reading().into())
         .unwrap_or_default();
-    before.is_atomic = args.atomic;
+    (before.is_atomic, before.awaits_untouched) = (args.atomic, args.wait);
     before.starts = request.stack.as_ref().and_then(|stack| stack.starts.clone());
     let release = request.stack.as_ref().and_then(|stack| stack.release.as_ref());
     before.of_release = release.map(|release| release.parts.clone()).unwrap_or_default();

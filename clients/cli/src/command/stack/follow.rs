@@ -20,9 +20,8 @@ use serde_json::{Value, json};
 use super::follow_args::FollowArgs;
 use super::outcome::{self, Before};
 use crate::client::{Client, Fail};
-use crate::command::service;
 use crate::command::service_flags::Wait;
-use crate::progress::{TIMED_OUT, last_rollout};
+use crate::progress::{AwaitedChange, TIMED_OUT};
 use crate::render::{self, ListArgs};
 
 /// Time between two questions for the result of a poll.
@@ -267,12 +266,6 @@ async fn ask_and_wait(
         Before::read(client, &of.name).await?,
         client.services(&filter).await?,
     );
-    let rollout = if of.service {
-        let found = client.service(&of.name).await?;
-        last_rollout(&found)
-    } else {
-        None
-    };
     ask.await?;
     if !wait.quiet {
         render::progress("Waiting for the cluster to fetch and deploy the newest version");
@@ -352,8 +345,11 @@ async fn ask_and_wait(
         short(&record.deployed),
         record.source()
     ));
+    let decided_at_ms = record.deployed_at.unwrap_or_default().0;
     if of.service {
-        return service::wait_for_service(client, &of.name, rollout, &wait).await;
+        let mut change = AwaitedChange::last_of([&of.name]);
+        change.request.decided_at_ms = decided_at_ms;
+        return change.wait(client, &wait).await;
     }
     let results = client::stack::results(client, &of.name).await?;
     let own = results.iter().find(|result| record.is_judged_by(result));
@@ -375,7 +371,7 @@ async fn ask_and_wait(
         .map(|is| match old.iter().find(|was| was.0.id == is.0.id) {
             None => (is, Change::Created),
             // After a quick rollback, the spec is the old one again.
-            Some(was) if was.0.spec == is.0.spec && last_rollout(&was.0) == last_rollout(&is.0) => {
+            Some(was) if was.0.spec == is.0.spec && was.0.spec_version == is.0.spec_version => {
                 (is, Change::Unchanged)
             }
             Some(_) => (is, Change::Updated),
@@ -393,7 +389,7 @@ async fn ask_and_wait(
         });
     }
     before.is_atomic = own.is_some_and(|result| result.is_atomic);
-    reply.revision = own.map_or(0, |result| result.revision);
+    (reply.revision, reply.decided_at_ms) = (own.map_or(0, |result| result.revision), decided_at_ms);
     outcome::follow(client, &before, &reply, &wait).await
 }
 

@@ -3,7 +3,7 @@
 use client::stack::diff::{self, FieldChange};
 use client::time;
 use model::Timestamp;
-use model::object::{DeployResult, Object, StackPoint};
+use model::object::{Object, StackPoint};
 use model::spec::Reading;
 use proto::control::{
     Change, CompareStackRequest, ObjectVersions, RollbackStackRequest, StackHistoryReply,
@@ -110,7 +110,7 @@ pub(crate) async fn history(client: &Client, args: &HistoryArgs) -> Result<(), F
                 if let Some(own) = shown.revision.deploy.as_ref().filter(|own| !own.cause.is_empty()) {
                     render::line(format!(
                         "Result: {} ({})",
-                        DeployResult::from(own.result()).as_str(),
+                        client::status::deploy_result(own),
                         own.cause
                     ));
                 }
@@ -172,7 +172,7 @@ fn row(revision: &StackRevisionSummary, is_whole: bool) -> Value {
     };
     let deploy = revision.deploy.as_ref();
     json!({
-        "Result": deploy.map_or("", |own| DeployResult::from(own.result()).as_str()),
+        "Result": deploy.map_or("", client::status::deploy_result),
         "Reason": deploy.map_or("", |own| own.cause.as_str()),
         "Duration": deploy.map(client::status::deploy_duration).unwrap_or_default(),
         "EndedAt": deploy.filter(|own| own.ended_at_ms > 0).map(|own| Timestamp(own.ended_at_ms).rfc3339()),

@@ -8,11 +8,10 @@ use model::object::{DeployRecord, DeployStage};
 use proto::control::{Change, DeployStackReply, DeployStackRequest, StackChange};
 use proto::types::Kind;
 
-use super::atomic;
 use super::outcome::{self, Before};
 use crate::client::{Client, Fail};
 use crate::command::service_flags::Wait;
-use crate::progress::{FAILED, INTERRUPTED, TIMED_OUT, own_change};
+use crate::progress::{INTERRUPTED, TIMED_OUT};
 use crate::render;
 
 /// Longest wait for the leader to store a failure that the command has seen.
@@ -76,13 +75,8 @@ pub(super) async fn follow(
     if matches!(code, Ok(0)) {
         return Ok(ControlFlow::Continue(shown));
     }
-    if is_atomic && !matches!(code, Ok(INTERRUPTED)) {
-        let code = atomic::follow(client, (stack, revision), wait.timeout, std::future::ready(code)).await;
-        if code.is_err() {
-            render::progress(&format!(
-                "The cluster does not need this command to end the deploy: `rswarm stack history {stack}` shows the result"
-            ));
-        }
+    // The result of an atomic deploy has told what the cluster has done.
+    if is_atomic && !matches!(code, Ok(INTERRUPTED | TIMED_OUT)) {
         return code.map(ControlFlow::Break);
     }
     let has_left = matches!(code, Ok(INTERRUPTED | TIMED_OUT));
@@ -91,10 +85,9 @@ pub(super) async fn follow(
     });
     match tokio::time::timeout(FAILURE_LAG, end).await {
         Ok(Ok(Some(end))) if end.stage == DeployStage::Dropped => {
-            if !end.is_open() {
-                return Ok(ControlFlow::Break(own_change::tell(stack, &end)));
+            if end.is_open() {
+                render::progress(advice_on_failure);
             }
-            render::progress(advice_on_failure);
         }
         _ => render::progress(&format!(
             "The cluster goes on, and changes the workloads if the hooks complete: `rswarm stack rollback {stack}` cancels that, or names a hook that must end first"
@@ -114,23 +107,19 @@ async fn show_steps(
     while record.stage != DeployStage::Applied {
         if record.stage != DeployStage::Queued && record.is_open() {
             let hooks = awaited_hooks(client, before, &record).await?;
-            let names = Vec::from_iter(hooks.changes.iter().map(|change| change.name.clone()));
-            let closed = async {
-                let end = wait_for_result(client, stack, revision, Duration::MAX, |_| false).await;
-                end.ok().flatten()
-            };
-            let code = tokio::select! {
-                code = outcome::follow_hooks(client, before, (&hooks, &names), wait) => code?,
-                Some(_) = closed => 0,
-            };
+            let code = outcome::follow_hooks(client, before, &hooks, wait).await?;
             if code != 0 {
                 return Ok(code);
             }
-            shown.extend(names);
+            shown.extend(hooks.changes.into_iter().map(|change| change.name));
         }
         let index = record.index;
         let has_moved = move |r: &DeployRecord| r.index != index || !r.stage.has_steps();
-        let limit = wait.timeout.unwrap_or(Duration::MAX);
+        // The leader keeps the time limit of an atomic deploy.
+        let limit = wait
+            .timeout
+            .filter(|_| record.time_limit.is_none())
+            .unwrap_or(Duration::MAX);
         let next = tokio::select! {
             next = wait_for_result(client, stack, revision, limit, has_moved) => next?,
             _ = tokio::signal::ctrl_c() => return Ok(INTERRUPTED),
@@ -140,7 +129,15 @@ async fn show_steps(
             return Ok(TIMED_OUT);
         }
         if record.stage == DeployStage::Dropped && record.index == index {
-            return Ok(FAILED);
+            let end = DeployStackReply {
+                revision,
+                ..DeployStackReply::default()
+            };
+            let wait = Wait {
+                detach: false,
+                ..wait.clone()
+            };
+            return before.awaited(&end).wait(client, &wait).await;
         }
     }
     Ok(0)
@@ -152,7 +149,11 @@ async fn awaited_hooks(
     before: &Before,
     record: &DeployRecord,
 ) -> Result<DeployStackReply, Fail> {
-    let mut reply = DeployStackReply::default();
+    let mut reply = DeployStackReply {
+        revision: record.revision,
+        decided_at_ms: record.started_at.0,
+        ..DeployStackReply::default()
+    };
     for (hook, ..) in client.services(&[label(&before.name)]).await? {
         if record.awaited.contains(&hook.id) {
             let id = hook.id.to_string();

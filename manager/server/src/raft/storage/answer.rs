@@ -22,6 +22,8 @@ pub(crate) struct AnswerRecord {
     warnings: Vec<String>,
     #[prost(message, repeated, tag = "6")]
     changes: Vec<ChangeRecord>,
+    #[prost(uint64, tag = "7")]
+    decided_at_ms: u64,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -48,6 +50,7 @@ impl AnswerRecord {
             index,
             id: answer.request.id.to_le_bytes().to_vec(),
             digest: answer.request.digest,
+            decided_at_ms: answer.decided_at.0,
             keys: answer.keys.iter().map(|k| (*k).into()).collect(),
             warnings: answer.warnings.clone(),
             changes: (answer.changes.iter())
@@ -91,6 +94,7 @@ impl AnswerRecord {
                     .map(|k| k.try_into().map_err(wire))
                     .collect::<Result<_, _>>()?,
                 warnings: self.warnings,
+                decided_at: model::Timestamp(self.decided_at_ms),
                 changes: self.changes.into_iter().map(change).collect::<Result<_, _>>()?,
             },
         ))

@@ -10,6 +10,7 @@ mod image_pins;
 pub(crate) mod old_state;
 mod reads;
 mod replacements;
+mod results;
 mod routes;
 mod shown;
 mod stack_plan;
@@ -86,6 +87,7 @@ fn created((admitted, version): (Admitted, u64)) -> Response<wire::CreateReply> 
         id,
         version,
         warnings: admitted.warnings,
+        decided_at_ms: admitted.decided_at.0,
     })
 }
 
@@ -93,6 +95,7 @@ fn updated((admitted, version): (Admitted, u64)) -> Response<wire::UpdateReply> 
     Response::new(wire::UpdateReply {
         version,
         warnings: admitted.warnings,
+        decided_at_ms: admitted.decided_at.0,
     })
 }
 
@@ -617,6 +620,13 @@ impl Control for ControlRpc {
         // With this read the first event contains everything that the caller has written before.
         self.read_as(request, |sight, request| watch::start(log, sight, request))
             .await
+    }
+
+    async fn await_result(
+        &self,
+        request: Request<wire::AwaitResultRequest>,
+    ) -> RpcResult<wire::AwaitResultReply> {
+        self.await_news(request).await
     }
 
     async fn service_why(&self, request: Request<wire::GetRequest>) -> RpcResult<wire::ServiceWhyReply> {

@@ -35,8 +35,10 @@ pub(super) async fn file(
         };
         admit::replace_file(state, &replacement, now, ids)
     });
-    let (admitted, _) = written.await?;
+    let (admitted, version) = written.await?;
     Ok(Response::new(wire::ReplaceFileReply {
+        version,
+        decided_at_ms: admitted.decided_at.0,
         services: admitted.changes.into_iter().map(|change| change.name).collect(),
         warnings: admitted.warnings,
     }))

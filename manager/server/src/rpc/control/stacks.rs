@@ -52,6 +52,7 @@ impl ControlRpc {
             version,
             warnings: admitted.warnings,
             revision: revision.unwrap_or(0),
+            decided_at_ms: admitted.decided_at.0,
         }))
     }
 

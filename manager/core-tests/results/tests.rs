@@ -1,0 +1,373 @@
+//! What a waiting command hears about its change, and that the history says the same.
+
+use std::time::Duration;
+
+use manager_core::access::Sight;
+use manager_core::admit::{self, Steer};
+use manager_core::results::Outcome::{Failed, Paused, RolledBack, Running, Succeeded};
+use manager_core::results::{AwaitedChange, Goal, Report, report};
+use manager_core::{Admitted, Refusal, deploys};
+use model::access::{Rights, Role};
+use model::object::{DeployRecord, DeployResult, NodeState};
+use model::spec::{
+    Concurrency, Dependency, DependencyCondition, FailureAction, PortSpec, RestartCondition, Schedule,
+    ServiceMode, ServiceSpec, StackSpec,
+};
+
+use crate::orchestrate::tests::{Sim, spec};
+
+fn ask(sim: &Sim, change: &AwaitedChange) -> Report {
+    report(
+        Sight::new(&sim.state, &Rights::everywhere(Role::Admin)),
+        change,
+        sim.now,
+    )
+}
+
+fn second(sim: &mut Sim) {
+    sim.run(1);
+    sim.commit(deploys::plan(&sim.state, sim.now).txn);
+}
+
+/// The first report with an outcome, or the last one after `seconds`.
+fn wait(sim: &mut Sim, change: &AwaitedChange, seconds: u32) -> Report {
+    for _ in 0..seconds {
+        if ask(sim, change).outcome != Running {
+            break;
+        }
+        second(sim);
+    }
+    ask(sim, change)
+}
+
+/// Makes a change of one service a second later than the last one.
+fn change(
+    sim: &mut Sim,
+    name: &str,
+    decide: impl FnOnce(&mut Sim) -> Result<Admitted, Refusal>,
+) -> AwaitedChange {
+    second(sim);
+    let decision = decide(sim);
+    sim.admit(decision);
+    AwaitedChange {
+        services: vec![name.into()],
+        since: sim.now,
+        index: sim.state.index(),
+        ..AwaitedChange::default()
+    }
+}
+
+fn create(sim: &mut Sim, spec: ServiceSpec) -> AwaitedChange {
+    change(sim, "web", |sim| {
+        admit::create_service(&sim.state, spec, sim.now, &mut sim.ids)
+    })
+}
+
+fn update(sim: &mut Sim, edit: impl FnOnce(&mut ServiceSpec)) -> AwaitedChange {
+    let mut spec = (*sim.web().spec).clone();
+    edit(&mut spec);
+    change(sim, "web", |sim| {
+        admit::update_service(&sim.state, "web", None, spec, sim.now)
+    })
+}
+
+fn scale(sim: &mut Sim, name: &str, replicas: u32) -> AwaitedChange {
+    change(sim, name, |sim| {
+        admit::scale_services(&sim.state, &[(name.into(), replicas)])
+    })
+}
+
+fn deploy(sim: &mut Sim, services: Vec<ServiceSpec>) -> AwaitedChange {
+    second(sim);
+    let names = Vec::from_iter(services.iter().map(|own| own.name.clone()));
+    let stack = StackSpec {
+        namespace: "shop".into(),
+        services,
+        ..StackSpec::default()
+    };
+    let admitted = admit::deploy_stack(&sim.state, stack, false, sim.now, &mut sim.ids).unwrap();
+    let revision = deploys::revision_of(&sim.state, &admitted, sim.now);
+    sim.commit(admitted.txn);
+    AwaitedChange {
+        services: names,
+        since: sim.now,
+        revision: revision.map(|number| ("shop".into(), number)),
+        ..AwaitedChange::default()
+    }
+}
+
+fn named(name: &str, image: &str) -> ServiceSpec {
+    ServiceSpec {
+        name: format!("shop_{name}"),
+        ..spec(image, 1)
+    }
+}
+
+/// A migration that is not restarted, and an application that awaits it.
+fn shop(migration: &str, app: &str) -> Vec<ServiceSpec> {
+    let (mut migration, mut app) = (named("migrate", migration), named("app", app));
+    migration.task.restart.condition = RestartCondition::None;
+    app.task.depends_on = vec![Dependency {
+        service: "shop_migrate".into(),
+        condition: DependencyCondition::Completed,
+        ..Dependency::default()
+    }];
+    vec![migration, app]
+}
+
+fn last_record(sim: &Sim) -> &DeployRecord {
+    sim.state.stack("shop").unwrap().results.last().unwrap()
+}
+
+fn with_shop() -> Sim {
+    let mut sim = Sim::new(2);
+    let first = deploy(&mut sim, shop("exit", "one"));
+    assert_eq!(wait(&mut sim, &first, 30).outcome, Succeeded);
+    sim
+}
+
+#[test]
+fn an_update_ends_with_what_serves_the_cause_and_the_next_command() {
+    use FailureAction::{Pause, Rollback};
+    for (image, action, outcome, serving, next) in [
+        ("two", Pause, Succeeded, "", ""),
+        (
+            "missing",
+            Pause,
+            Paused,
+            "web has 2 tasks of the earlier version (one)",
+            "`rswarm service rollback web`",
+        ),
+        (
+            "crash",
+            Rollback,
+            RolledBack,
+            "web has 2 tasks of the earlier version (one)",
+            "`rswarm service ps web`",
+        ),
+    ] {
+        let mut sim = Sim::new(2);
+        sim.create(spec("one", 2));
+        let own = update(&mut sim, |s| {
+            (s.task.container.image, s.update.failure_action) = (image.into(), action)
+        });
+        let end = wait(&mut sim, &own, 90);
+        assert_eq!((end.outcome, &*end.serving), (outcome, serving), "{image}");
+        assert!(
+            end.next.contains(next) && end.services[0].text.contains("web"),
+            "{end:?}"
+        );
+    }
+}
+
+#[test]
+fn a_rollback_by_a_user_is_a_success_and_a_later_update_supersedes() {
+    let mut sim = Sim::new(2);
+    sim.create(spec("one", 2));
+    let first = update(&mut sim, |s| s.task.container.image = "two".into());
+    let later = update(&mut sim, |s| s.task.container.image = "three".into());
+    assert_eq!(
+        [&first, &later].map(|own| ask(&sim, own).outcome),
+        [Failed, Running]
+    );
+    assert_eq!(wait(&mut sim, &later, 60).outcome, Succeeded);
+    let back = change(&mut sim, "web", |sim| {
+        admit::rollback_service(&sim.state, "web", None, None, sim.now)
+    });
+    assert_eq!(wait(&mut sim, &back, 60).outcome, Succeeded);
+    let gone = change(&mut sim, "web", |sim| {
+        admit::remove_services(&sim.state, &["web".into()])
+    });
+    assert_eq!(ask(&sim, &gone).causes, ["service web was removed meanwhile"]);
+}
+
+#[test]
+fn a_new_service_that_keeps_crashing_fails() {
+    let mut sim = Sim::new(1);
+    let own = create(&mut sim, spec("crash", 1));
+    let end = wait(&mut sim, &own, 60);
+    assert_eq!(end.outcome, Failed);
+    assert!(end.services[0].text.contains("again and again"), "{end:?}");
+}
+
+#[test]
+fn a_deploy_of_only_the_migration_waits_for_it_and_fails_with_it() {
+    let mut sim = with_shop();
+    let own = deploy(&mut sim, shop("late", "one"));
+    let end = wait(&mut sim, &own, 40);
+    assert_eq!(
+        (end.outcome, last_record(&sim).result),
+        (Failed, DeployResult::Failed)
+    );
+    assert_eq!(end.serving, "shop_app has 1 task (one)");
+}
+
+#[test]
+fn a_scaling_behind_a_failed_migration_ends_as_the_deploy_has() {
+    let mut sim = with_shop();
+    let own = deploy(&mut sim, shop("crash", "two"));
+    let end = wait(&mut sim, &own, 40);
+    assert_eq!(
+        (end.outcome, &*end.serving),
+        (Failed, "shop_app has 1 task of the earlier version (one)")
+    );
+    assert!(
+        end.services[1].text.contains("shop_app waits in the background"),
+        "{end:?}"
+    );
+    let own = scale(&mut sim, "shop_app", 2);
+    assert_eq!(wait(&mut sim, &own, 10).outcome, Failed);
+    assert_eq!(
+        (last_record(&sim).revision, last_record(&sim).result),
+        (3, DeployResult::Failed)
+    );
+}
+
+#[test]
+fn an_untouched_service_counts_only_on_request_or_without_a_revision() {
+    let mut sim = Sim::new(1);
+    let mut worker = named("worker", "late");
+    worker.task.restart.condition = RestartCondition::None;
+    let first = deploy(&mut sim, vec![worker.clone(), named("web", "one")]);
+    assert_eq!(wait(&mut sim, &first, 20).outcome, Succeeded);
+    (0..5).for_each(|_| second(&mut sim));
+    // The stack's own reading would start the failed worker again.
+    let mut own = deploy(&mut sim, vec![named("web", "two")]);
+    own.services.push(worker.name);
+    assert_eq!(wait(&mut sim, &own, 30).outcome, Succeeded);
+    own.awaits_untouched = true;
+    assert_eq!(ask(&sim, &own).outcome, Failed);
+    (own.awaits_untouched, own.revision) = (false, None);
+    assert_eq!(ask(&sim, &own).outcome, Failed);
+}
+
+#[test]
+fn a_failure_that_heals_by_itself_stays_in_the_history() {
+    let mut sim = Sim::new(1);
+    let mut web = named("web", "one");
+    web.update.progress_deadline = Duration::from_secs(3);
+    sim.dead.insert(model::NodeId(1));
+    let own = deploy(&mut sim, vec![web]);
+    assert_eq!(
+        wait(&mut sim, &own, 10).outcome,
+        manager_core::results::Outcome::TimedOut
+    );
+    sim.dead.clear();
+    (0..10).for_each(|_| second(&mut sim));
+    let record = last_record(&sim);
+    assert!(
+        record.has_recovered && record.cause.contains("in time"),
+        "{record:?}"
+    );
+}
+
+#[test]
+fn a_global_service_has_no_result_before_its_tasks() {
+    for has_ready_node in [true, false] {
+        let mut sim = Sim::new(1);
+        if !has_ready_node {
+            sim.node_seen(1, NodeState::Disconnected);
+        }
+        let mut web = named("web", "one");
+        (web.mode, web.update.monitor) = (ServiceMode::Global, Some(Duration::ZERO));
+        let own = deploy(&mut sim, vec![web]);
+        sim.commit(deploys::plan(&sim.state, sim.now).txn);
+        assert_eq!(
+            (ask(&sim, &own).outcome, last_record(&sim).result),
+            (Running, DeployResult::Running)
+        );
+        assert_eq!(wait(&mut sim, &own, 5).outcome == Succeeded, has_ready_node);
+    }
+}
+
+#[test]
+fn a_scaling_waits_for_a_silent_node_that_sends_clients_for_two_minutes_at_most() {
+    let mut sim = Sim::new(2);
+    let mut web = spec("one", 2);
+    web.task.placement.constraints = vec!["node.hostname==n1".into()];
+    web.ports = vec![PortSpec {
+        target: 80,
+        published: 8080,
+        ..PortSpec::default()
+    }];
+    sim.create(web);
+    sim.node_seen(2, NodeState::Disconnected);
+    let own = scale(&mut sim, "web", 1);
+    let waiting = wait(&mut sim, &own, 10);
+    assert_eq!(waiting.outcome, Running);
+    assert!(
+        waiting.services[0].warning.contains("node n2 does not answer"),
+        "{waiting:?}"
+    );
+    sim.now = sim.now + Duration::from_secs(120);
+    assert_eq!(ask(&sim, &own).outcome, Succeeded);
+}
+
+#[test]
+fn a_run_by_hand_has_its_own_result_beside_a_later_one() {
+    let mut sim = Sim::new(1);
+    let mut job = spec("exit", 1);
+    job.mode = ServiceMode::ReplicatedJob {
+        completions: 1,
+        max_concurrent: 0,
+    };
+    (job.update, job.rollback) = Default::default();
+    job.task.restart.condition = RestartCondition::None;
+    job.schedule = Some(Schedule {
+        cron: "0 0 1 1 *".into(),
+        concurrency: Concurrency::Replace,
+        ..Schedule::default()
+    });
+    sim.create(job);
+    let runs = [(); 2].map(|()| AwaitedChange {
+        goal: Goal::Run,
+        ..change(&mut sim, "web", |sim| admit::run_job(&sim.state, "web", sim.now))
+    });
+    assert_eq!(wait(&mut sim, &runs[1], 10).outcome, Succeeded);
+    assert_eq!(ask(&sim, &runs[0]).outcome, Failed);
+}
+
+#[test]
+fn canaries_end_the_wait_but_a_scaling_beside_them_waits_for_its_tasks() {
+    let mut sim = Sim::new(2);
+    sim.create(spec("one", 2));
+    let own = update(&mut sim, |s| {
+        (s.task.container.image, s.update.canary) = ("two".into(), 1)
+    });
+    let end = wait(&mut sim, &own, 30);
+    assert!(
+        end.outcome == Succeeded && end.services[0].text.contains("service promote web"),
+        "{end:?}"
+    );
+    let own = scale(&mut sim, "web", 3);
+    assert_eq!(ask(&sim, &own).outcome, Running);
+    assert_eq!(
+        (wait(&mut sim, &own, 10).outcome, sim.running().len()),
+        (Succeeded, 3)
+    );
+    let own = change(&mut sim, "web", |sim| {
+        admit::steer_rollout(&sim.state, "web", None, Steer::Abort, sim.now)
+    });
+    assert_eq!(wait(&mut sim, &own, 30).outcome, Succeeded);
+}
+
+#[test]
+fn a_reader_gets_no_words_of_tasks() {
+    let mut sim = Sim::new(1);
+    sim.create(spec("one", 1));
+    let own = update(&mut sim, |s| s.task.container.image = "missing".into());
+    assert!(
+        wait(&mut sim, &own, 30).services[0]
+            .text
+            .contains("No such image")
+    );
+    let seen = report(
+        Sight::new(&sim.state, &Rights::everywhere(Role::Read)),
+        &own,
+        sim.now,
+    );
+    assert_eq!(
+        seen.services[0].text,
+        "service web: its rollout is paused after a failure"
+    );
+}
