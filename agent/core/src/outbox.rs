@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use model::object::{Task, TaskStatus};
+use model::object::{Listening, Task, TaskStatus};
 use model::task_state::TaskState;
 use model::{TaskId, Timestamp};
 
@@ -23,10 +23,11 @@ pub fn has_lost_changes(known: &Task, sent: &Task) -> bool {
     sent.desired < known.desired || sent.status.state < known.status.state || sent.status.at < known.status.at
 }
 
-/// Whether the node has reported the end of a task that is still live in its assignments. A new session repeats such a status, because
-/// the managers that stored it may be lost.
-pub fn is_end_unconfirmed(known: &Task, reported: &TaskStatus) -> bool {
-    reported.state.is_terminal() && known.desired.is_live() && !known.status.state.is_terminal()
+/// Whether the assignments lack a fact that the node has reported, so that a new session must repeat the status. The managers that
+/// stored the end of a task may be lost, and a leader of 0.8 drops the ports of a task while its cluster is below level 8.
+pub fn is_unconfirmed(known: &Task, reported: &TaskStatus) -> bool {
+    let has_ports = (reported.container.as_ref()).is_some_and(|own| own.listening.is_some());
+    known.is_live() && (reported.state.is_terminal() || (has_ports && Listening::of(known).is_none()))
 }
 
 /// Whether a status must be sent at once, because the managers make decisions by it. Accepted, Preparing and Starting only
@@ -127,9 +128,23 @@ mod tests {
         ] {
             assert!(has_lost_changes(later, &running));
             assert!(!has_lost_changes(&running, later) && !has_lost_changes(later, later));
-            assert!(!is_end_unconfirmed(later, &later.status));
+            assert!(!is_unconfirmed(later, &later.status));
         }
-        assert!(is_end_unconfirmed(&running, &failed.status));
+        assert!(is_unconfirmed(&running, &failed.status));
+    }
+
+    #[test]
+    fn a_new_session_repeats_the_ports_that_an_earlier_leader_has_dropped() {
+        let mut known = Task {
+            desired: DesiredState::Running,
+            ..Task::default()
+        };
+        known.status.state = TaskState::Running;
+        let mut reported = known.status.clone();
+        reported.container.get_or_insert_default().listening = Some(Box::default());
+        assert!(is_unconfirmed(&known, &reported));
+        known.status = reported.clone();
+        assert!(!is_unconfirmed(&known, &reported));
     }
 
     #[test]

@@ -26,7 +26,7 @@ use agent_core::health::Health;
 use agent_core::hooks::{is_restart_by_policy, needs_post_start, time_before_grace};
 use agent_core::listening::ports_of_service;
 use agent_core::offline_restart::{OFFLINE_AFTER, OfflineRestarts};
-use agent_core::outbox::{has_lost_changes, is_end_unconfirmed, status_time};
+use agent_core::outbox::{has_lost_changes, is_unconfirmed, status_time};
 use agent_core::port_plan::PortPlan;
 use agent_core::readiness::{Readiness, was_unready};
 use agent_core::single::{Event, LOST_EXIT};
@@ -273,8 +273,7 @@ impl Worker {
     fn note_absence(&mut self) {
         let absence = *self.absence.borrow_and_update();
         if self.local.away_since.is_some() && absence.since.is_none() {
-            self.reported
-                .take_if(|status| is_end_unconfirmed(&self.task, status));
+            self.reported.take_if(|status| is_unconfirmed(&self.task, status));
         }
         self.local.away_since = absence.since;
         if self.last_gap != absence.last_gap
