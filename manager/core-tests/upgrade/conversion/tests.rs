@@ -12,8 +12,8 @@ use manager_core::txn::{Action, Txn};
 use manager_core::upgrade::conversion;
 use model::access::Rights;
 use model::object::{
-    Availability, Key, Kind, Listening, NodeRole, Object, Stack, TaskStatus, Volume, VolumeContent,
-    VolumeOwner,
+    Availability, Key, Kind, Listening, NodeRole, Object, Stack, StackPoint, TaskStatus, Volume,
+    VolumeContent, VolumeOwner,
 };
 use model::spec::{ImageRef, Reading, STACK_LABEL, SecretSpec, ServiceSpec, StackSource, StackSpec};
 use model::{Level, NodeId, TaskId};
@@ -284,6 +284,34 @@ fn a_rollback_skips_the_deploy_that_has_only_stored_the_exposed_ports_of_the_sam
         let made = admit::rollback_stack(&sim.state, "shop", None, sim.now, &mut sim.ids);
         sim.admit(made);
         assert_eq!(sim.shop_web().task.container.image, wanted, "{text}");
+    }
+}
+
+#[test]
+fn a_rollback_asks_for_its_target_if_it_would_only_drop_exposed_ports_of_unknown_files() {
+    for (image, is_refused) in [("b", true), ("c", false)] {
+        let mut sim = Sim::new(1);
+        for image in ["a", "b"] {
+            let mut stack = shop("", spec(image, 1));
+            stack.source = None;
+            sim.deploys_with("admin", stack);
+        }
+        sim.converts_from(5);
+        let web = ServiceSpec {
+            exposed_ports: vec![80],
+            ..spec(image, 1)
+        };
+        sim.deploys_with("admin", shop("two", web));
+        let good = last_good(&sim.state, sim.state.stack("shop").unwrap());
+        assert_eq!(good, (!is_refused).then_some(2), "{image}");
+        let mut roll_back = |to| admit::rollback_stack(&sim.state, "shop", to, sim.now, &mut sim.ids);
+        let refusal = roll_back(None).err().map(|why| why.to_string());
+        assert_eq!(
+            refusal.is_some_and(|why| why.contains("with --to")),
+            is_refused,
+            "{image}"
+        );
+        assert!(roll_back(Some(StackPoint::Revision(2))).is_ok());
     }
 }
 

@@ -125,6 +125,14 @@ pub fn find_revision<'a>(
     point: Option<StackPoint>,
 ) -> Result<&'a Arc<StackRevision>, Refusal> {
     let found = point.map_or_else(|| before_last_change(state, stack), |point| stack.revision(point));
+    if let Some(number) = found.filter(|_| point.is_none()).map(|r| r.number)
+        && stacks::way_back::may_be_present_version(state, stack, number)
+    {
+        return Err(Refusal::invalid(format!(
+            "revision {number} of stack {0} lacks only the key `expose`, which its files may have had: choose a revision from `rswarm stack history {0}` with --to",
+            stack.name
+        )));
+    }
     found.ok_or_else(|| {
         let lacks = match point {
             None => "has no earlier revision to go back to".to_owned(),

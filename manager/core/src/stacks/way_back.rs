@@ -31,22 +31,35 @@ pub(crate) fn only_renews_reading(stack: &Stack, revision: &StackRevision, chang
     let sources = stack
         .source_at(revision.number.saturating_sub(1))
         .zip(stack.source_at(revision.number));
-    let is_renewal = |change: &Change| {
-        let (Some(Object::Service(was)), Some(Object::Service(is))) = (&change.before, &change.after) else {
-            return false;
-        };
-        let mut spec = with_counters_of(&was.spec, &is.spec);
-        if spec.exposed_ports.is_empty() {
-            spec.exposed_ports.clone_from(&is.spec.exposed_ports);
-        }
-        spec.task = without_off_managers(&spec.task, &is.spec.task).unwrap_or(spec.task);
-        spec.is_confined = is.spec.is_confined;
-        spec == *is.spec
-    };
     revision.source_role == SourceRole::Deployed
         && revision.release.is_none()
         && sources.is_some_and(|(old, new)| !old.is_too_large && old.has_texts_of(new))
         && changes.iter().all(is_renewal)
+}
+
+fn is_renewal(change: &Change) -> bool {
+    let (Some(Object::Service(was)), Some(Object::Service(is))) = (&change.before, &change.after) else {
+        return false;
+    };
+    let mut spec = with_counters_of(&was.spec, &is.spec);
+    if spec.exposed_ports.is_empty() {
+        spec.exposed_ports.clone_from(&is.spec.exposed_ports);
+    }
+    spec.task = without_off_managers(&spec.task, &is.spec.task).unwrap_or(spec.task);
+    spec.is_confined = is.spec.is_confined;
+    spec == *is.spec
+}
+
+/// Whether the revision `number` lacks only the key `expose`, and its files are not stored. They may have had that key, so nobody knows
+/// whether the revision is an earlier version.
+pub(crate) fn may_be_present_version(state: &State, stack: &Stack, number: u64) -> bool {
+    if stack.source().is_none() || stack.source_at(number).is_some_and(|own| !own.is_too_large) {
+        return false;
+    }
+    let at = |number| objects_at(state, stack, number).into_values();
+    let changes = differences(at(number), at(u64::MAX));
+    let ports = |own: &Option<Object>| Some(Service::of(own.clone()?)?.spec.exposed_ports.clone());
+    changes.iter().all(is_renewal) && changes.iter().any(|c| ports(&c.before) != ports(&c.after))
 }
 
 /// The last revision in which a user has changed a service or deployed something new. Scalings do not count.
@@ -85,8 +98,8 @@ pub fn last_good(state: &State, stack: &Stack) -> Option<u64> {
         });
         counts && !r.is_removed && !is_rejected(r.number)
     };
-    let found = stack.history.iter().rfind(|r| is_good(r));
-    found.map(|r| r.number)
+    let found = stack.history.iter().rfind(|r| is_good(r))?.number;
+    (!may_be_present_version(state, stack, found)).then_some(found)
 }
 
 /// The last success before a deploy at which the services of that deploy worked. The lasting fault of another service must not
