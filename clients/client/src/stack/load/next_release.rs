@@ -65,6 +65,25 @@ pub(crate) fn problem_of(file: String, message: String) -> Problem {
     }
 }
 
+/// Refuses a new or changed object of the files that may be meant for a workload whose manifest is neither stored nor `given`.
+fn unreached(known: &KnownRelease, given: &[StoredObject], stack: &str) -> Option<Problem> {
+    let keys = given.iter().flat_map(StoredObject::possible_keys);
+    let named = BTreeSet::from_iter(keys.map(|key| deploy::service_name(stack, &key)));
+    let others = Vec::from_iter(known.unlisted_pods.difference(&named).map(String::as_str)).join(", ");
+    // A Service, a route or a claim belongs to the workload that comes with it.
+    let is_shared = |own: &StoredObject| {
+        named.is_empty() || ["ConfigMap", "Secret", "NetworkPolicy"].contains(&own.kind.as_str())
+    };
+    let is_changed = |own: &StoredObject| own.chart.is_empty() && !known.content.objects.contains(own);
+    let object = given.iter().find(|own| is_shared(own) && is_changed(own))?;
+    (!others.is_empty()).then(|| {
+        let why = format!(
+            "would not reach {others:.1000}, whose manifests the cluster has not stored. Deploy all files of the stack together once, with --prune if such a service is gone"
+        );
+        problem_of(object.title(), why)
+    })
+}
+
 impl NextRelease {
     /// The release without some of its objects.
     pub(crate) fn without(known: KnownRelease, goes: impl Fn(&StoredObject) -> bool) -> Self {
@@ -110,6 +129,8 @@ impl NextRelease {
             let why = "the cluster has not stored the manifests of its workloads, so these objects would not reach them. Deploy them together with the files of those workloads";
             next.problems
                 .push(problem_of(format!("stack {}", inputs.stack), why.into()));
+        } else if !inputs.is_whole {
+            next.problems.extend(unreached(&next.known, &given, inputs.stack));
         }
         // A renamed chart would replace its objects without the values that they have.
         let is_taken = |old: &&StoredObject| {

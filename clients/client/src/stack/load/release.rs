@@ -7,7 +7,7 @@ use std::io::{Read, Write};
 
 use deploy::Source;
 use deploy::kubernetes::{StoredObject, objects_of};
-use model::spec::{Release, ReleaseContent};
+use model::spec::{Release, ReleaseContent, ServiceSpec};
 use proto::control::{GetReleaseReply, GetReleaseRequest};
 use serde::{Deserialize, Serialize};
 
@@ -70,10 +70,18 @@ pub(crate) struct KnownRelease {
     pub(crate) index: Option<u64>,
     /// The names of the services whose manifests are not stored: a stack file, or rswarm before 0.7, has made them.
     pub(crate) unlisted: BTreeSet<String>,
+    /// Those of `unlisted` that were made from manifests, and would start with the new content of a ConfigMap.
+    pub(crate) unlisted_pods: BTreeSet<String>,
     /// The content of the release. Its Secrets have the present values, and its values are those in force.
     pub(crate) content: StoredManifests,
     /// The values of the generated secrets, by their names.
     passwords: BTreeMap<String, Vec<u8>>,
+}
+
+/// Whether manifests have made a service, and it is no job that runs once. A pod has a namespace, or the network and the name of its node.
+fn is_lasting_pod(spec: &ServiceSpec) -> bool {
+    let is_of_node = spec.task.host_network && spec.task.container.hostname == "{{.Node.Hostname}}";
+    (!spec.discovery.namespace.is_empty() || is_of_node) && (!spec.mode.is_job() || spec.schedule.is_some())
 }
 
 /// What a stack knows about a chart.
@@ -108,11 +116,14 @@ impl KnownRelease {
         let mut known = Self::of(stack, client.reply(reply).await?)?;
         known.index = Some(index);
         let own = services.iter().filter(|own| own.spec.one_off_of().is_none());
-        let names = own.map(|service| &service.spec.name);
-        known.unlisted = names
-            .filter(|name| !known.parts().contains(name))
-            .cloned()
-            .collect();
+        for spec in own.map(|service| &service.spec) {
+            if !known.parts().contains(&spec.name) {
+                known.unlisted.insert(spec.name.clone());
+                known
+                    .unlisted_pods
+                    .extend(is_lasting_pod(spec).then(|| spec.name.clone()));
+            }
+        }
         Ok(known)
     }
 
@@ -135,6 +146,7 @@ impl KnownRelease {
             is_installed: reply.is_installed,
             release,
             unlisted: BTreeSet::new(),
+            unlisted_pods: BTreeSet::new(),
             content,
             passwords,
         })

@@ -391,6 +391,48 @@ fn a_workload_gets_another_selector_only_together_with_its_service() {
 }
 
 #[test]
+fn an_object_changes_only_together_with_the_workloads_whose_manifests_are_not_stored() {
+    let file = |word: &str| {
+        let (kind, name) = word.split_once('/').unwrap();
+        let version = if kind == "Deployment" { "apps/v1" } else { "v1" };
+        deploy::Source {
+            name: String::new(),
+            text: format!("{{apiVersion: {version}, kind: {kind}, metadata: {{name: {name}}}}}"),
+        }
+    };
+    for (words, is_whole, passes) in [
+        ("ConfigMap/new Deployment/web", false, false),
+        ("ConfigMap/new", false, false),
+        ("Service/new", false, false),
+        ("ConfigMap/new Deployment/web Deployment/old", false, true),
+        ("ConfigMap/new Deployment/web", true, true),
+        ("ConfigMap/same Service/new Deployment/web", false, true),
+    ] {
+        let mut known = KnownRelease::default();
+        known.content.objects = objects_of(&["Deployment/web", "ConfigMap/same"].map(file), &[], "").unwrap();
+        known.unlisted = ["shop_old".into(), "shop_of_a_stack_file".into()].into();
+        known.unlisted_pods = ["shop_old".into()].into();
+        let inputs = ReleaseInputs {
+            machine: &Machine::of_process().unwrap(),
+            stack: "shop",
+            files: &Vec::from_iter(words.split(' ').map(file)),
+            charts: &[],
+            choices: &ChartChoices::default(),
+            skip: &[],
+            new_secrets: NewSecrets {
+                stack: "shop",
+                names: &[],
+            },
+            renders_once: false,
+            is_whole,
+        };
+        let problems = NextRelease::new(known, inputs).problems;
+        assert_eq!(problems.is_empty(), passes, "{words}: {problems:?}");
+        assert!(problems.iter().all(|own| own.message.contains("reach shop_old,")));
+    }
+}
+
+#[test]
 fn a_release_that_is_too_large_keeps_only_its_values() {
     let mut next = NextRelease::default();
     let (name, text) = (
