@@ -15,15 +15,13 @@ use model::{NodeId, ServiceId, TaskId, Timestamp};
 use super::Wake;
 use crate::network::confirmations::Confirmations;
 use crate::nodes::node_health::heartbeat_for;
-use crate::state::volumes::host_name;
+use crate::state::volumes::host_names;
 use crate::state::{Scratch, State};
 
 /// Longest wait for a node that does not answer. The restart of a daemon takes less.
 const PATIENCE: Duration = Duration::from_secs(120);
 /// Time after which the rollout names the node for which it waits. Ordinary waits are shorter, and cost no log entry.
 const NAMED_AFTER: Duration = Duration::from_secs(3);
-/// Most nodes that a message names.
-const NAMED_MAX: usize = 3;
 
 /// Finds the nodes that may send clients to a service.
 pub(crate) type FindSenders = fn(&State, &Service) -> Vec<Arc<Node>>;
@@ -266,12 +264,9 @@ fn group(
 
 /// Names the first nodes; `None` if there is no node.
 fn names(state: &State, nodes: impl ExactSizeIterator<Item = NodeId>) -> Option<String> {
-    let count = nodes.len();
-    let hosts = Vec::from_iter(nodes.take(NAMED_MAX).map(|node| host_name(state, node))).join(", ");
-    match count {
+    match nodes.len() {
         0 => None,
-        1 => Some(format!("node {hosts}")),
-        2..=NAMED_MAX => Some(format!("the nodes {hosts}")),
-        _ => Some(format!("the nodes {hosts} and others")),
+        1 => Some(format!("node {}", host_names(state, nodes))),
+        _ => Some(format!("the nodes {}", host_names(state, nodes))),
     }
 }

@@ -224,6 +224,14 @@ pub fn host_name(state: &State, node: NodeId) -> String {
     )
 }
 
+/// The first host names of some nodes. The rest has no count, so that a stored text does not change with each node.
+pub(crate) fn host_names(state: &State, nodes: impl IntoIterator<Item = NodeId>) -> String {
+    const NAMED_MAX: usize = 5;
+    let mut nodes = nodes.into_iter();
+    let named = Vec::from_iter(nodes.by_ref().take(NAMED_MAX).map(|node| host_name(state, node)));
+    named.join(", ") + nodes.next().map_or("", |_| " and others")
+}
+
 /// The word for a node in a command: its host name, or its ID if another node has the same name.
 pub(crate) fn node_argument(state: &State, node: NodeId) -> String {
     let name = state.node(node).map(|n| &n.description.hostname);

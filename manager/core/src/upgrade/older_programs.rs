@@ -8,10 +8,8 @@ use model::{Level, NodeId};
 use crate::decision::{Refusal, RefusalKind};
 use crate::schedule::filter;
 use crate::state::State;
+use crate::state::volumes::host_names;
 use crate::txn::{Action, Txn};
-
-/// Maximum number of hosts that a message names.
-const NAMED_MAX: usize = 5;
 
 /// Whether the state is that of an earlier release, and not converted yet.
 pub fn is_old(state: &State) -> bool {
@@ -21,17 +19,6 @@ pub fn is_old(state: &State) -> bool {
 /// The release of a level, such as `0.9`.
 pub(super) fn release(level: Level) -> String {
     format!("0.{level}")
-}
-
-/// The host names of some nodes, for a message.
-pub(super) fn names(state: &State, nodes: impl IntoIterator<Item = NodeId>) -> String {
-    let name = |id| (state.node(id)).map_or_else(|| id.to_string(), |n| n.description.hostname.clone());
-    let mut nodes = nodes.into_iter();
-    let named = Vec::from_iter(nodes.by_ref().take(NAMED_MAX).map(name)).join(", ");
-    match nodes.count() {
-        0 => named,
-        more => format!("{named} and {more} more"),
-    }
 }
 
 /// Refuses a program of the level `program` that would join, or manage, a cluster of the level `stored`.
@@ -187,6 +174,6 @@ fn refuse_for(state: &State, change: &str, nodes: impl Iterator<Item = NodeId>) 
     Err(Refusal::not_now(format!(
         "E_LEVEL: {change} needs rswarm {} on {}: upgrade there, and repeat the command",
         release(Level::OURS),
-        names(state, nodes)
+        host_names(state, nodes)
     )))
 }

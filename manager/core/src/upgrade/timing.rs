@@ -6,9 +6,10 @@ use std::time::Duration;
 use model::{Level, NodeId, Timestamp};
 
 use super::conversion::conversion;
-use super::older_programs::{is_old, names, release};
+use super::older_programs::{is_old, release};
 use crate::decision::Refusal;
 use crate::state::State;
+use crate::state::volumes::host_names;
 use crate::txn::Txn;
 
 /// Time for which a leader waits for the managers that are not upgraded yet. The restart of a daemon takes less.
@@ -64,7 +65,7 @@ pub fn next_step(state: &State, view: &OldStateView, now: Timestamp) -> UpgradeS
     if let Some((node, _)) = successor.filter(|_| view.has_led >= FIRST_MOMENT && !view.is_requested) {
         return UpgradeStep::HandOver(**node);
     }
-    let older = names(state, others.iter().map(|(node, _)| **node));
+    let older = host_names(state, others.iter().map(|(node, _)| **node));
     // A manager of an earlier release ends at the conversion, so the others must be a quorum without it.
     let answering = upgraded.iter().filter(|(_, answer)| answer.is_some()).count();
     let would_end_one = view.is_requested && others.iter().any(|(_, answer)| answer.is_some());
@@ -96,7 +97,7 @@ fn missing_reports(state: &State, view: &OldStateView) -> Option<String> {
             "each node must report its volumes first. Start rswarm {} on {}. Only if a host is lost for good, remove it with \
              `rswarm node rm --force`, and a manager after `rswarm node demote`",
             release(Level::OURS),
-            names(state, missing)
+            host_names(state, missing)
         )
     })
 }
@@ -121,7 +122,7 @@ pub fn advice(state: &State) -> Option<String> {
     let is_older = |level: Level| level < Level::OURS;
     if is_old(state) {
         let older = Vec::from_iter(state.managers().filter(|n| is_older(n.description.level)));
-        let older = (!older.is_empty()).then(|| names(state, older.iter().map(|node| node.id)))?;
+        let older = (!older.is_empty()).then(|| host_names(state, older.iter().map(|node| node.id)))?;
         return Some(format!("the upgrade is not complete: {}", upgrade_of(&older)));
     }
     state.cluster()?.converted_at?;
@@ -130,7 +131,7 @@ pub fn advice(state: &State) -> Option<String> {
         format!(
             "the upgrade is not complete: install rswarm {} on {}. Until then, the services that run there cannot be changed",
             release(Level::OURS),
-            names(state, older.iter().map(|node| node.id))
+            host_names(state, older.iter().map(|node| node.id))
         )
     })
 }
