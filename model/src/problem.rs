@@ -184,6 +184,8 @@ kinds! {
     ManagerLags = "manager_lags", 60;
     /// The clock of a node differs from that of the leader.
     ClockWrong = "clock_wrong", 300;
+    /// A worker still runs the previous release, although the state is converted.
+    NodeOutdated = "node_outdated", 600;
     /// A disk of a node takes no writes.
     DiskUnwritable = "disk_unwritable", 0;
     /// The firewall of a node seems to drop the packets of its containers.

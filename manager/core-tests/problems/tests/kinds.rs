@@ -284,6 +284,17 @@ fn hung_job(service: &mut Service) {
     });
 }
 
+fn older_worker(watch: &mut Watch) {
+    let mut cluster = (**watch.state.cluster().unwrap()).clone();
+    cluster.converted_at = Some(watch.observed.now);
+    watch.put(Object::Cluster(cluster.into()));
+    for mut upgraded in Vec::from_iter(watch.state.nodes().cloned()) {
+        Arc::make_mut(&mut upgraded).description.level = model::Level::OURS;
+        watch.put(Object::Node(upgraded));
+    }
+    node(watch, |n| n.description.level = model::Level::PREVIOUS);
+}
+
 fn facts(watch: &mut Watch, edit: fn(&mut NodeFacts)) {
     edit(watch.observed.node_facts.entry(H2).or_default());
 }
@@ -310,6 +321,7 @@ fn provoke(w: &mut Watch, kind: K) {
             w.observed.manager_lags = [(H2, Duration::from_secs(11))].into();
         }
         K::ClockWrong => w.observed.clock_offsets = [(H2, -11_000)].into(),
+        K::NodeOutdated => older_worker(w),
         K::DiskUnwritable => facts(w, |f| f.disks = disk(1, "is read-only")),
         K::SubnetOverlaps => routed_network(w, |n| n.description.routes = ["10.0.0.0/16".parse().unwrap()].into()),
         K::FirewallBlocks => facts(w, |f| f.firewall = "firewalld".into()),

@@ -11,6 +11,7 @@ use model::units::format_duration;
 use super::findings::{Findings, limited, object, service_object, services_on};
 use super::hosts;
 use super::observed::Observed;
+use crate::schedule::filter::runs_older_program;
 use crate::state::State;
 
 /// Lag up to which a manager only has a busy moment.
@@ -124,6 +125,7 @@ fn of_silent(state: &State, node: &Node, name: &str, out: &mut Findings) {
         K::NodeCutOff,
         K::ManagerLags,
         K::ClockWrong,
+        K::NodeOutdated,
         K::DiskUnwritable,
         K::FirewallBlocks,
         K::SubnetOverlaps,
@@ -160,6 +162,11 @@ fn of_heard(state: &State, observed: &Observed<'_>, node: &Node, name: &str, rig
             unreached.join(", "),
             node.description.address
         ));
+    }
+    if runs_older_program(state, node) {
+        let summary = format!("Node {name} still runs rswarm 0.{}", node.description.level);
+        out.add(K::NodeOutdated, own(), summary, format!("rswarm swarm upgrade {name}"))
+            .because("the services that run there cannot be changed until its upgrade: if it has the .deb or the RPM, install the new one");
     }
     match observed.manager_lags.get(&node.id) {
         _ if is_leader || node.spec.role != NodeRole::Manager => {}
