@@ -1,13 +1,14 @@
-//! Services that depend on each other: at their start, in rollouts, and at their removal.
+//! Services that depend on each other: at their start, in rollouts, and at their stop or removal.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use DependencyCondition::{Completed, Healthy, Started};
-use manager_core::admit;
+use manager_core::admit::{self, Switch};
 use manager_core::network::routes::service_named as named;
 use manager_core::nodes::node_health::UnregisteredNodes;
 use manager_core::orchestrate::dependencies::{rollout_waits, task_waits};
+use manager_core::orchestrate::shortfall;
 use manager_core::plan::{Dirty, plan};
 use manager_core::txn::{Action, Entry, Txn};
 use model::object::{CheckStanding, Task, UpdateState};
@@ -495,6 +496,140 @@ fn lost_tasks_and_old_specs_in_a_circle_do_not_delay_a_removal() {
     remove(&mut sim, &["db", "web"]);
     sim.run(5);
     assert_eq!(sim.state.task_count(), 0);
+}
+
+/// `web` depends on `db` through `api`. The leader looks only at changes, as it does in life.
+fn chain() -> Sim {
+    let mut sim = Sim::new(2);
+    add(&mut sim, named_as("db", spec("a", 1)));
+    add(
+        &mut sim,
+        needs(&[on("db", Healthy)], named_as("api", spec("a", 1))),
+    );
+    add(&mut sim, needs(&[on("api", Started)], spec("a", 1)));
+    sim.run(10);
+    sim.follows_changes = true;
+    sim
+}
+
+fn switch(sim: &mut Sim, names: &[&str], how: Switch, timeout: Option<u64>) {
+    let names = Vec::from_iter(names.iter().map(|name| (*name).to_owned()));
+    let (timeout, files) = (timeout.map(Duration::from_secs), StackSpec::default());
+    let made = admit::switch_with_copies(&sim.state, &names, how, timeout, &files, sim.now, &mut sim.ids);
+    sim.admit(made);
+    sim.settle();
+}
+
+const CHAIN: [&str; 3] = ["db", "api", "web"];
+
+/// The services of [`chain`] with a task that was not told to end.
+fn live(sim: &Sim) -> Vec<&'static str> {
+    Vec::from_iter(CHAIN.into_iter().filter(|name| !sim.live(name).is_empty()))
+}
+
+#[test]
+fn one_request_stops_each_service_before_its_dependencies_with_any_leader() {
+    for is_new_leader in [false, true] {
+        let mut sim = chain();
+        switch(&mut sim, &CHAIN, Switch::Stop, Some(30));
+        let why = shortfall::reasons(&sim.state, named(&sim.state, "api").unwrap());
+        assert!(why[0].1.contains("stops after web.1"), "{why:?}");
+        for left in [2, 1, 0] {
+            if is_new_leader {
+                sim.reopen(Some);
+                sim.follows_changes = false;
+            }
+            sim.settle();
+            assert_eq!(live(&sim), CHAIN[..left]);
+            let task = sim.tasks(CHAIN[left])[0];
+            assert!(task.keeps_files && task.stop_grace == Some(Duration::from_secs(30)));
+            sim.agents();
+        }
+    }
+}
+
+#[test]
+fn a_stop_waits_only_for_the_stopped_dependents_in_its_stack_and_a_kill_for_none() {
+    let rows: [(&str, &[&str], _, &[&str]); 4] = [
+        ("dependents that run on", &["db"], None, &["api", "web"]),
+        ("through one that runs on", &["db", "web"], None, &["db", "api"]),
+        ("a kill", &CHAIN, Some(0), &[]),
+        ("another stack", &CHAIN, None, &["api"]),
+    ];
+    for (name, stopped, timeout, wanted) in rows {
+        let mut sim = chain();
+        if name == "another stack" {
+            sim.edit_stored_services(|s| s.owner = (s.spec.name == "db").then(|| "data".into()));
+        }
+        switch(&mut sim, stopped, Switch::Stop, timeout);
+        assert_eq!(live(&sim), wanted, "{name}");
+    }
+}
+
+#[test]
+fn a_kill_shortens_a_stop_that_waits() {
+    let mut sim = chain();
+    switch(&mut sim, &CHAIN, Switch::Stop, None);
+    switch(&mut sim, &["db"], Switch::Stop, Some(0));
+    assert_eq!(live(&sim), ["api"]);
+}
+
+#[test]
+fn a_task_that_does_not_end_holds_its_dependencies_only_for_its_limit() {
+    for (is_removal, is_silent) in [(false, false), (false, true), (true, false)] {
+        let mut sim = chain();
+        sim.follows_changes = false;
+        if is_silent {
+            let node = sim.tasks("web")[0].node.unwrap();
+            sim.node_seen(node.0, model::object::NodeState::Disconnected);
+        }
+        match is_removal {
+            true => remove(&mut sim, &["api", "web"]),
+            false => switch(&mut sim, &["api", "web"], Switch::Stop, None),
+        }
+        sim.settle();
+        let (api, end) = (sim.tasks("api")[0].service, sim.now + Duration::from_secs(80));
+        assert_eq!(sim.plan().wake.get(&api), Some(&end));
+        for (at, wanted) in [(end - Duration::from_secs(1), 2), (end, 1)] {
+            sim.now = at;
+            sim.settle();
+            assert_eq!(live(&sim), CHAIN[..wanted], "{is_removal} {is_silent}");
+        }
+    }
+}
+
+#[test]
+fn stopped_services_in_a_circle_end_at_once() {
+    let mut sim = chain();
+    sim.edit_stored_services(|s| {
+        if s.spec.name == "db" {
+            std::sync::Arc::make_mut(&mut s.spec).task.depends_on = vec![on("web", Started)];
+        }
+    });
+    switch(&mut sim, &CHAIN, Switch::Stop, None);
+    assert!(live(&sim).is_empty());
+}
+
+#[test]
+fn a_start_during_a_stop_keeps_the_tasks_that_still_run_and_a_restart_replaces_them() {
+    for (how, is_kept) in [(Switch::Start, true), (Switch::Restart, false)] {
+        let mut sim = chain();
+        let db = sim.live("db")[0].id;
+        switch(&mut sim, &CHAIN, Switch::Stop, None);
+        switch(&mut sim, &CHAIN, how, None);
+        sim.follows_changes = false;
+        sim.run(60);
+        assert!(CHAIN.iter().all(|name| sim.live(name)[0].is_running()), "{how:?}");
+        assert_eq!(sim.live("db")[0].id == db, is_kept, "{how:?}");
+    }
+}
+
+#[test]
+fn a_dependent_that_starts_again_holds_no_stop() {
+    let mut sim = chain();
+    switch(&mut sim, &["db", "web"], Switch::Stop, None);
+    switch(&mut sim, &["web"], Switch::Start, None);
+    assert_eq!(live(&sim), ["api", "web"]);
 }
 
 /// A leader that checks only the changed objects gets the same result as one that checks all of them.

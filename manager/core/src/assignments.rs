@@ -29,7 +29,7 @@ pub use ingress::{IngressDiffs, Routing};
 use crate::access::metadata_addresses;
 use crate::network::floating;
 use crate::network::routes::serves_routes;
-use crate::orchestrate::{RouteTakers, dependencies};
+use crate::orchestrate::{RouteTakers, stop_order};
 use crate::state::{API_ID, Kind, State};
 use crate::txn::Changes;
 
@@ -165,7 +165,7 @@ fn leaving(state: &State, id: ServiceId, routing: &Routing) -> Option<ServiceEnd
     }
     // Tasks that routes or other removed services still need can be found by name.
     let is_needed = placed.iter().any(|t| serves(t))
-        && (access.has_waiting_successor || dependencies::is_needed(state, id));
+        && (access.has_waiting_successor || stop_order::awaited(state, id, state.time()).is_some());
     let (needed, ending): (Vec<&Arc<Task>>, Vec<_>) = placed.iter().partition(|t| is_needed && serves(t));
     let networks = needed.first().map(|t| t.spec.networks.iter());
     let named = networks.into_iter().flatten().map(|n| ServiceNetwork {

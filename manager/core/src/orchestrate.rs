@@ -31,6 +31,7 @@ mod slot_order;
 mod slots;
 mod start_rules;
 pub(crate) mod stop_budget;
+pub(crate) mod stop_order;
 pub(crate) mod stop_timeout;
 mod update;
 pub mod waits;
@@ -108,7 +109,8 @@ fn drive(
         wake.at(at);
     }
     if service.is_stopped {
-        return stop_all(scratch, id, now).into_iter().chain(wake.at).min();
+        stop_all(scratch, id, now, &mut wake);
+        return wake.at;
     }
     let is_shut_out = leave::for_handover(scratch, &service, now, ids);
     let handing_over = leave::enforce(scratch, &service, now, &mut wake);
@@ -566,18 +568,13 @@ fn finish_unplaced(scratch: &mut Scratch, id: ServiceId, now: Timestamp) {
 }
 
 /// Ends the tasks of a stopped service. They stay in the history, with their logs and files.
-fn stop_all(scratch: &mut Scratch, id: ServiceId, now: Timestamp) -> Option<Timestamp> {
-    for task in by_slot(scratch, id).into_values().flatten() {
-        if task.desired.is_live() && scratch.has_room(id) {
-            scratch.edit_task(task.id, |t| {
-                (t.desired, t.keeps_files) = (DesiredState::Shutdown, true)
-            });
-        }
-    }
+fn stop_all(scratch: &mut Scratch, id: ServiceId, now: Timestamp, wake: &mut Wake) {
+    let tasks = scratch.tasks_of_service(id).cloned().collect();
+    stop_order::end_tasks(scratch, id, (tasks, DesiredState::Shutdown), now, wake);
     lost::review_service(scratch, id);
     finish_unplaced(scratch, id, now);
     reap::history(scratch, id);
-    route_handover::drive(scratch, id, now)
+    wake.at_some(route_handover::drive(scratch, id, now));
 }
 
 /// Ends the tasks of a removed service, unless routes or other services still need them. Returns the time of the next restart.
@@ -587,25 +584,19 @@ fn remove_all(
     now: Timestamp,
     ids: &mut dyn IdSource,
 ) -> Option<Timestamp> {
-    let needed = dependencies::is_needed(scratch, id);
     let takers = RouteTakers::of(scratch, id);
-    let mut wake = Wake::default();
-    for tasks in by_slot(scratch, id).into_values() {
-        let kept = takers
-            .as_ref()
-            .map(|takers| takers.kept(&tasks))
-            .unwrap_or_default();
-        for task in tasks.iter().filter(|task| kept.iter().all(|t| t.id != task.id)) {
-            // Only a running task is useful for dependent services that must stop first. A task that must leave its node
-            // gets no successor.
-            let serves = task.desired == DesiredState::Running && task.status.state == TaskState::Running;
-            let stays = needed && serves && !leave::must_leave(scratch, task);
-            if !stays && scratch.has_room(id) {
-                scratch.edit_task(task.id, |t| t.desired = DesiredState::Remove);
-            }
-        }
-        if !kept.is_empty() && scratch.has_room(id) {
-            refill_for_routes(scratch, &kept, now, ids, &mut wake);
+    let (mut ending, mut wake) = (
+        Vec::from_iter(scratch.tasks_of_service(id).cloned()),
+        Wake::default(),
+    );
+    let slots = by_slot(scratch, id).into_values();
+    let kept = Vec::from_iter(slots.filter_map(|tasks| Some(takers.as_ref()?.kept(&tasks))));
+    let kept_ids = BTreeSet::from_iter(kept.iter().flatten().map(|t| t.id));
+    ending.retain(|t| !kept_ids.contains(&t.id));
+    stop_order::end_tasks(scratch, id, (ending, DesiredState::Remove), now, &mut wake);
+    for tasks in kept {
+        if !tasks.is_empty() && scratch.has_room(id) {
+            refill_for_routes(scratch, &tasks, now, ids, &mut wake);
         }
     }
     finish_unplaced(scratch, id, now);

@@ -7,7 +7,6 @@ use std::sync::Arc;
 
 use model::ids::IdSource;
 use model::object::{Key, NodeState, Object, Service, Task};
-use model::task_state::DesiredState;
 use model::{NodeId, ServiceId, TaskId, Timestamp};
 
 use crate::allocate;
@@ -28,7 +27,7 @@ pub struct Dirty {
     nodes: BTreeSet<NodeId>,
     /// Names of changed services. Other services that depend on them may be waiting for the change.
     waited_for: BTreeSet<String>,
-    /// Whether tasks ended for which removed services may have waited.
+    /// Whether a task or service has changed for which stopped or removed services may have waited.
     freed: bool,
     /// Whether resources or addresses may have become free. Then tasks without a node or an address are tried again.
     room: bool,
@@ -82,6 +81,7 @@ impl Dirty {
                         if let Object::Service(service) = object {
                             self.waited_for.insert(service.spec.name.clone());
                             self.services.extend(service.earlier_services());
+                            self.freed |= !service.spec.task.depends_on.is_empty();
                         }
                     }
                     self.room |= released_address(change.before.as_ref(), change.after.as_ref())
@@ -134,7 +134,10 @@ impl Dirty {
             _ => None,
         };
         let (before, after) = (task(before), task(after));
-        let far = |t: &Arc<Task>| (t.status.state, t.status.unready, t.desired, t.check_standing());
+        let far = |t: &Arc<Task>| {
+            let stop = (t.desired, t.stop_ordered_at, t.stop_grace);
+            (t.status.state, t.status.unready, stop, t.check_standing())
+        };
         let Some(either) = after.as_ref().or(before.as_ref()) else {
             return;
         };
@@ -144,7 +147,7 @@ impl Dirty {
         if !self.waited_for.contains(&either.service_name) {
             self.waited_for.insert(either.service_name.clone());
         }
-        let goes = either.desired == DesiredState::Remove || after.is_none();
+        let goes = !either.is_live() || after.is_none();
         self.freed |= goes && !either.spec.depends_on.is_empty();
     }
 
@@ -425,9 +428,11 @@ fn check_nodes(scratch: &mut Scratch, dirty: &Dirty) -> BTreeSet<ServiceId> {
     if state.has_dependents() {
         services.extend(dirty.waited_for.iter().flat_map(|name| state.dependents(name)));
     }
-    // A lost node may also end tasks on which removed services waited.
+    // A lost node may also end tasks on which stopped or removed services waited.
     if dirty.freed || (!nodes.is_empty() && state.has_dependents()) {
         services.extend(state.removed_services());
+        let waits = |s: &&Arc<Service>| s.is_stopped && state.tasks_of_service(s.id).any(|t| t.is_live());
+        services.extend(state.services().filter(waits).map(|s| s.id));
     }
     // Global services may need a task on a changed node, or must remove one. A rollout may have waited for the node.
     if !nodes.is_empty() {

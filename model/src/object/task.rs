@@ -88,6 +88,8 @@ pub struct Task {
     pub files_from: Option<TaskId>,
     /// The grace period of the command that stops the task. It replaces those of all containers.
     pub stop_grace: Option<Duration>,
+    /// When the leader told the task to end, because its service is stopped or removed. Only a task with dependencies has it.
+    pub stop_ordered_at: Option<Timestamp>,
 }
 
 /// How a task is lost with its node.
@@ -136,6 +138,7 @@ impl Default for Task {
             keeps_files: false,
             files_from: None,
             stop_grace: None,
+            stop_ordered_at: None,
         }
     }
 }
@@ -265,6 +268,14 @@ impl Task {
     /// Whether the managers want the task to run and it has not ended.
     pub fn is_live(&self) -> bool {
         self.desired.is_live() && !self.status.state.is_terminal()
+    }
+
+    /// The time after the order to stop in which a working node ends the task. The last requests and the program each get the grace period.
+    pub fn stop_limit(&self) -> Duration {
+        /// For a slow node, and for a daemon that restarts.
+        const MARGIN: Duration = Duration::from_secs(60);
+        let grace = self.stop_grace.unwrap_or_else(|| self.spec.longest_stop());
+        (MARGIN + self.spec.stop_hook_time()).saturating_add(grace.saturating_mul(2))
     }
 
     /// Whether the task is live and not lost with its node, so that its slot needs no other task.

@@ -1,21 +1,34 @@
 //! When the leader has no more changes to plan, all tasks of a removed service are about to be removed too (I18). Only
 //! tasks that dependent services still need may stay longer.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use manager_core::State;
 use model::object::Task;
-use model::task_state::{DesiredState, TaskState};
+use model::spec::TaskSpec;
+use model::task_state::DesiredState;
 
 pub(super) fn check(state: &State) -> Result<(), String> {
     let removed = |t: &&Arc<Task>| state.service(t.service).is_none();
     let is_needed = |task: &Task| {
-        let mut others = state
-            .tasks()
-            .filter(removed)
-            .filter(|t| !t.status.state.is_terminal());
-        let on_it = |t: &Arc<Task>| t.spec.depends_on.iter().any(|d| d.service == task.service_name);
-        task.status.state == TaskState::Running && others.any(on_it)
+        let unfinished = || state.tasks().filter(|t| !t.status.state.is_terminal());
+        let of_services = state.services().map(|s| (&s.spec.name, &s.spec.task));
+        let specs = Vec::from_iter(of_services.chain(unfinished().map(|t| (&t.service_name, &*t.spec))));
+        // The service of the task, and those that depend on it directly or through others.
+        let mut names = BTreeSet::from([&task.service_name]);
+        let on_them = |names: &BTreeSet<&String>, spec: &TaskSpec| {
+            spec.depends_on.iter().any(|d| names.contains(&d.service))
+        };
+        while let Some((name, _)) =
+            (specs.iter()).find(|(name, spec)| !names.contains(name) && on_them(&names, spec))
+        {
+            names.insert(name);
+        }
+        task.has_started()
+            && unfinished()
+                .filter(removed)
+                .any(|t| t.service != task.service && names.contains(&t.service_name))
     };
     let mut alone = state.tasks().filter(removed);
     let alone = alone.find(|t| t.desired != DesiredState::Remove && !is_needed(t));

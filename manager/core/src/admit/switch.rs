@@ -15,7 +15,7 @@ use crate::state::{Kind, Scratch, State, stack_of_service, stored_steps};
 pub enum Switch {
     /// Starts the service if it is stopped or has ended. Restarts it if a sidecar has failed for good.
     Start,
-    /// Ends all tasks until the next start.
+    /// Ends all tasks until the next start, after those of the stopped services that depend on this one.
     Stop,
     /// Replaces running tasks by a rollout that keeps their files; else as `Start`.
     Restart,
@@ -98,7 +98,7 @@ pub(super) fn decide(
                 continue;
             }
             Switch::Restart | Switch::RestartAlone
-                if !found.is_stopped && state.tasks_of_service(id).any(|t| t.is_live()) =>
+                if !(found.is_stopped && found.spec.mode.is_job()) && state.tasks_of_service(id).any(|t| t.is_live()) =>
             {
                 if waits_for_user {
                     let name = &found.spec.name;
@@ -106,6 +106,10 @@ pub(super) fn decide(
                         "service {name} is not restarted, because its rollout waits for you: see rswarm service inspect --pretty {name}"
                     );
                     return Err(Refusal::new(RefusalKind::InUse, text));
+                }
+                // The tasks of a stopped service run until their turn.
+                if found.is_stopped {
+                    start(&mut scratch, id, now)?;
                 }
                 force_update(&mut scratch, found, now)?;
                 scratch.edit_service(id, |s| s.restart_version = Some(s.spec_version));

@@ -1,5 +1,5 @@
 //! Dependencies between services: a service waits until other services run, are healthy or have completed, before it
-//! starts, changes or stops.
+//! starts or changes.
 //!
 //! All information comes from the services and their tasks. The reason why a service waits is computed when a user asks
 //! for it, and never stored.
@@ -18,7 +18,7 @@ use model::task_state::{DesiredState, TaskState};
 
 use super::kept_files::{has_same_container, only_restarts};
 use super::restart::{Restart, ended_by_itself, restart_after};
-use super::{begun, by_slot, may_have_process, node};
+use super::{begun, by_slot, node};
 use crate::state::migrations::is_repeated_by_rollback;
 use crate::state::{Kind, Scratch, State};
 
@@ -210,42 +210,6 @@ fn is_blocked(scratch: &mut Scratch, why: Result<Vec<Key>, String>) -> bool {
         .into_iter()
         .for_each(|key| scratch.require_unchanged(key));
     false
-}
-
-/// Whether the tasks of a removed service must continue for now, because running tasks of other removed services depend
-/// on them. Services that depend on each other in a circle all stop at once.
-pub(crate) fn is_needed(state: &State, id: ServiceId) -> bool {
-    let names = |id| -> BTreeSet<String> {
-        let tasks = state.tasks_of_service(id);
-        tasks.map(|t| t.service_name.clone()).collect()
-    };
-    let (mut seen, mut todo) = (BTreeSet::new(), vec![id]);
-    while let Some(next) = todo.pop() {
-        for by in names(next)
-            .iter()
-            .flat_map(|name| leaving_dependents(state, name))
-        {
-            if by == id {
-                return false;
-            }
-            if seen.insert(by) {
-                todo.push(by);
-            }
-        }
-    }
-    !seen.is_empty()
-}
-
-/// Removed services with tasks that depend on the service `name` and may still have a process.
-fn leaving_dependents(state: &State, name: &str) -> Vec<ServiceId> {
-    let gone = state.dependents(name).into_iter();
-    let gone = gone.filter(|id| state.service(*id).is_none());
-    let on_it = |t: &Task| t.spec.depends_on.iter().any(|d| d.service == name);
-    gone.filter(|id| {
-        (state.tasks_of_service(*id))
-            .any(|t| on_it(t) && t.status.state >= TaskState::Assigned && may_have_process(state, t))
-    })
-    .collect()
 }
 
 /// The reason why a prepared task does not run yet; `None` if the task runs, or waits for something else than a

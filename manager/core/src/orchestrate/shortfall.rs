@@ -28,6 +28,13 @@ pub fn reasons_with_output(state: &State, service: &Service) -> Vec<(String, Str
 fn worded_reasons(state: &State, service: &Service, show: fn(QuotedText) -> String) -> Vec<(String, String)> {
     let whole = |why: &str| vec![(service.spec.name.clone(), why.to_owned())];
     if service.is_stopped {
+        let runs = state.tasks_of_service(service.id).any(|t| t.is_live());
+        if let Some(task) = super::stop_order::awaited(state, service.id, state.time()).filter(|_| runs) {
+            return whole(&format!(
+                "the service stops after {}, which depends on it: `rswarm compose kill` does not wait",
+                task.name()
+            ));
+        }
         return whole("the service is stopped: `rswarm compose start` or `rswarm up` starts it");
     }
     match service.spec.mode {
