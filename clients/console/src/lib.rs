@@ -12,7 +12,6 @@ mod guard;
 mod live;
 mod receipts;
 mod routes;
-mod stops;
 mod view;
 mod visit;
 

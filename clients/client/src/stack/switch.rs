@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use model::object::{Node, Service, Task};
-use model::spec::{STACK_LABEL, StackSpec};
+use model::spec::StackSpec;
 use model::task_state::TaskState;
 use proto::control::{Switch, SwitchServicesRequest};
 use proto::host::ChangeContainerRequest;
@@ -16,8 +16,6 @@ use crate::calls::{CallError, Client};
 
 /// Time between two looks at tasks that stop.
 const POLL: Duration = Duration::from_millis(100);
-/// Longest wait for tasks beyond their grace period. Their node may be slow.
-const STOP_MARGIN: Duration = Duration::from_secs(60);
 /// Time between two looks at the nodes of these tasks. A daemon that only restarts is back before the first one.
 const NODE_POLL: Duration = Duration::from_secs(5);
 
@@ -63,7 +61,7 @@ pub async fn switch_with_copies<E: CallError>(
     Ok([warnings, client.reply(reply).await?.warnings].concat())
 }
 
-/// Stops services, each before those that it depends on. Returns when their tasks have ended.
+/// Stops services with one request. The leader ends each before those that it depends on. Returns when their tasks have ended.
 ///
 /// # Errors
 /// The manager refuses, or a task does not end in time.
@@ -76,7 +74,7 @@ pub fn is_kill(signal: &str) -> bool {
     signal.is_empty() || model::signal::parse(signal) == model::signal::parse("KILL")
 }
 
-/// As [`stop`], without a grace period.
+/// As [`stop`], without a grace period and without an order.
 ///
 /// # Errors
 /// As for [`stop`].
@@ -84,14 +82,13 @@ pub async fn kill<E: CallError>(client: &Client<E>, services: &[String]) -> Resu
     stop_with(client, services, "", Some(Duration::ZERO)).await
 }
 
-/// Sends a signal to the containers of stopped services. Returns warnings if the user may not do that.
+/// Sends a signal to the containers of the tasks that match `filters`. Returns warnings if the user may not do that.
 async fn hasten<E: CallError>(
     client: &Client<E>,
-    services: &[Arc<Service>],
+    filters: &[String],
     signal: &str,
 ) -> Result<Vec<String>, E> {
-    let filters = Vec::from_iter(services.iter().map(|service| format!("service={}", service.id)));
-    let (mut tasks, mut warnings) = (client.tasks(&filters).await?, Vec::new());
+    let (mut tasks, mut warnings) = (client.tasks(filters).await?, Vec::new());
     tasks.retain(|task| task.node.is_some() && !task.status.state.is_terminal());
     for task in tasks {
         let mut containers = Vec::from_iter(
@@ -133,83 +130,54 @@ pub async fn stop_with<E: CallError>(
     if !signal.is_empty() && model::signal::parse(signal).is_none() {
         return Err(Status::invalid_argument(format!("Invalid signal: {signal:.50}")).into());
     }
-    let (mut warnings, mut left) = (Vec::new(), Vec::new());
+    if services.is_empty() {
+        return Ok(Vec::new());
+    }
+    let mut filters = Vec::new();
     for name in services {
-        left.push(client.service(name).await?);
+        filters.push(format!("service={}", client.service(name).await?.id));
     }
-    let mut all = left.clone();
-    if let [first, _, ..] = left.as_slice()
-        && let Some(stack) = first.spec.labels.get(STACK_LABEL)
-    {
-        let members = client.services(&[super::label(stack)]).await?;
-        all.extend(members.into_iter().map(|(service, ..)| service));
+    let mut warnings = switch_with_copies(client, services, Switch::Stop, limit, None).await?;
+    if !signal.is_empty() {
+        warnings.extend(hasten(client, &filters, signal).await?);
     }
-    while !left.is_empty() {
-        let needed = needed_by(&left, &all);
-        let is_circle = left.iter().all(|s| needed.contains(&s.spec.name));
-        let next = Vec::from_iter(left.extract_if(.., |s| is_circle || !needed.contains(&s.spec.name)));
-        let names = Vec::from_iter(next.iter().map(|s| s.spec.name.clone()));
-        warnings.extend(switch_with_copies(client, &names, Switch::Stop, limit, None).await?);
-        if !signal.is_empty() {
-            warnings.extend(hasten(client, &next, signal).await?);
-        }
-        for service in &next {
-            warnings.extend(wait_until_ended(client, service).await?);
-        }
-    }
+    warnings.extend(wait_until_ended(client, &filters).await?);
     Ok(warnings)
 }
 
-/// The names of the services on which `services` depend, directly or through others of `all`.
-fn needed_by(services: &[Arc<Service>], all: &[Arc<Service>]) -> BTreeSet<String> {
-    let needs = |own: &&Arc<Service>, other: &&Arc<Service>| {
-        (own.spec.task.depends_on.iter()).any(|on| on.service == other.spec.name)
-    };
-    let (direct, others) = all
-        .iter()
-        .partition(|other| services.iter().any(|own| needs(&own, other)));
-    let needed = super::with_related(direct, others, needs);
-    needed.iter().map(|own| own.spec.name.clone()).collect()
-}
-
-/// Returns warnings about the tasks that the managers have given up.
-async fn wait_until_ended<E: CallError>(client: &Client<E>, service: &Service) -> Result<Vec<String>, E> {
-    let (began, filter) = (std::time::Instant::now(), [format!("service={}", service.id)]);
-    let mut next_look = NODE_POLL;
+/// Waits for the end of the tasks that match `filters`. Returns warnings about those that the managers have given up.
+async fn wait_until_ended<E: CallError>(client: &Client<E>, filters: &[String]) -> Result<Vec<String>, E> {
+    let (mut last_look, mut last_end, mut fewest) = (Instant::now(), Instant::now(), usize::MAX);
     loop {
-        let tasks = client.tasks(&filter).await?;
-        let Some(task) = tasks.iter().find(|t| !t.status.state.is_terminal()) else {
-            let mut warnings = Vec::new();
-            for task in tasks
-                .iter()
-                .filter(|t| t.keeps_files && t.status.state == TaskState::Orphaned)
-            {
-                let nodes = client.nodes(&[]).await?;
-                let silent = nodes
-                    .iter()
-                    .find(|(node, _)| task.node == Some(node.id) && node.status.is_silent());
-                warnings.extend(silent.map(|(node, _)| {
-                    format!(
-                        "{} may run until its node {} answers again",
-                        task.name(),
-                        node.description.hostname
-                    )
-                }));
-            }
-            return Ok(warnings);
+        let (ended, left): (Vec<_>, Vec<_>) =
+            (client.tasks(filters).await?.into_iter()).partition(|t| t.status.state.is_terminal());
+        // The other tasks wait for those that were told to end.
+        let Some(slowest) = left.iter().max_by_key(|t| (!t.is_live(), t.stop_limit())) else {
+            return given_up(client, &ended).await;
         };
-        if began.elapsed() > next_look {
-            next_look += NODE_POLL;
+        if left.len() < fewest {
+            (last_end, fewest) = (Instant::now(), left.len());
+        }
+        if last_look.elapsed() > NODE_POLL {
+            last_look = Instant::now();
             let nodes = client.nodes(&[]).await?;
-            if let Some(text) = nodes.iter().find_map(|(node, _)| stranded(node, &tasks)) {
+            if let Some(text) = nodes.iter().find_map(|(node, _)| stranded(node, &left)) {
                 return Err(Status::failed_precondition(text).into());
             }
+            for id in BTreeSet::from_iter(left.iter().filter(|t| t.is_live()).map(|t| t.service)) {
+                let service = client.service(&id.to_string()).await;
+                if let Some(service) = service.ok().filter(|own| !own.is_stopped) {
+                    let name = &service.spec.name;
+                    let text =
+                        format!("service {name} runs, because another command has started it meanwhile");
+                    return Err(Status::failed_precondition(text).into());
+                }
+            }
         }
-        let grace = task.spec.longest_stop().max(task.stop_grace.unwrap_or_default());
-        if began.elapsed() > (STOP_MARGIN + task.spec.stop_hook_time()).saturating_add(grace) {
-            let (task, name) = (task.name(), &service.spec.name);
+        if last_end.elapsed() > slowest.stop_limit() {
+            let (task, name) = (slowest.name(), &slowest.service_name);
             let text = format!(
-                "{task} has not ended, so the services that it depends on are not stopped: `rswarm service ps {name}` shows its node"
+                "{task} has not ended in time, and the stop goes on: `rswarm service ps {name}` shows its node"
             );
             return Err(Status::failed_precondition(text).into());
         }
@@ -217,12 +185,31 @@ async fn wait_until_ended<E: CallError>(client: &Client<E>, service: &Service) -
     }
 }
 
+/// Names those of the `ended` tasks that may still run on a node that is down.
+async fn given_up<E: CallError>(client: &Client<E>, ended: &[Arc<Task>]) -> Result<Vec<String>, E> {
+    let lost = Vec::from_iter(
+        ended
+            .iter()
+            .filter(|t| t.keeps_files && t.status.state == TaskState::Orphaned),
+    );
+    if lost.is_empty() {
+        return Ok(Vec::new());
+    }
+    let nodes = client.nodes(&[]).await?;
+    Ok(Vec::from_iter(lost.iter().filter_map(|task| {
+        let (node, _) =
+            (nodes.iter()).find(|(node, _)| task.node == Some(node.id) && node.status.is_silent())?;
+        let (name, host) = (task.name(), &node.description.hostname);
+        Some(format!("{name} may run until its node {host} answers again"))
+    })))
+}
+
 /// Names a task that cannot learn of its stop, because this node is silent.
 fn stranded(node: &Node, tasks: &[Arc<Task>]) -> Option<String> {
     let task = (tasks.iter()).find(|t| t.node == Some(node.id) && !t.status.state.is_terminal())?;
     let (name, host) = (task.name(), &node.description.hostname);
     node.status.is_silent().then(|| format!(
-        "{name} may still run, because its node {host} does not answer. It stops when the daemon there is back: repeat the command then, to stop the remaining services"
+        "{name} may still run, because its node {host} does not answer. It stops when the daemon there is back, and the other tasks stop without a further command"
     ))
 }
 

@@ -1,22 +1,17 @@
 //! Stops and starts the services of a stack.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use axum::http::StatusCode;
 use maud::{Markup, html};
-use model::access::Role;
 use model::object::Service;
+use proto::control::Switch;
 
 use crate::error::PageError;
 use crate::form::FormFields;
-use crate::stops;
 use crate::view::actions::{ActionOrder, quoted};
 use crate::view::{parts, volume};
 use crate::visit::Daemon;
-
-/// Longest time that the answer waits for a stop. The page of the stack shows the rest.
-const STOP_WAIT: Duration = Duration::from_secs(4);
 
 /// The services of a stack, without the jobs of `compose run`.
 async fn members(daemon: &Daemon, stack: &str) -> Result<Vec<Arc<Service>>, PageError> {
@@ -26,13 +21,6 @@ async fn members(daemon: &Daemon, stack: &str) -> Result<Vec<Arc<Service>>, Page
         return Err(PageError::not_found(format!(
             "The stack {stack} has no services."
         )));
-    }
-    // The daemon never learns that a stop is cancelled, so it cannot refuse that.
-    if !daemon.rights().await?.has(Role::Operate, Some(stack)) {
-        return Err(PageError::new(
-            StatusCode::FORBIDDEN,
-            format!("You need the role operate in the stack {stack}."),
-        ));
     }
     Ok(services)
 }
@@ -47,23 +35,15 @@ pub(super) async fn stop_form(daemon: &Daemon, order: &ActionOrder) -> Result<Ma
     Ok(html! { (parts::facts(&facts)) (order.name_field(true)) })
 }
 
-/// Returns the warnings of the daemon.
+/// Returns the warnings of the daemon. The page of the stack shows how the tasks end.
 pub(super) async fn stop(
     daemon: &Daemon,
     stack: &str,
     fields: &FormFields,
 ) -> Result<Vec<String>, PageError> {
     fields.confirm_name(stack)?;
-    let (services, own) = (names(&members(daemon, stack).await?), daemon.clone());
-    let work = stops::begin(stack, async move { client::stack::stop(&own, &services).await });
-    match tokio::time::timeout(STOP_WAIT, work).await {
-        // Some services may have stopped, so the page must not say that nothing was changed.
-        Ok(Ok(result)) => result.map_err(|error| PageError::new(StatusCode::BAD_GATEWAY, error.message)),
-        Ok(Err(_)) => Ok(vec!["A later start or stop has replaced this one.".into()]),
-        Err(_) => Ok(vec![
-            "Tasks are still ending. If the stop fails, this page shows why.".into(),
-        ]),
-    }
+    let services = names(&members(daemon, stack).await?);
+    client::stack::switch_with_copies(daemon, &services, Switch::Stop, None, None).await
 }
 
 /// It also lists running services, because a stop may reach them before the form is sent.
@@ -102,6 +82,5 @@ pub(super) async fn start(
     for name in &chosen {
         order.arguments += &format!(" {}", quoted(name.strip_prefix(&prefix).unwrap_or(name)));
     }
-    stops::cancel(&order.reference);
     client::stack::start(daemon, &chosen).await
 }

@@ -4,8 +4,7 @@ use axum::extract::Path;
 use axum::response::{Html, Response};
 use client::container_states::ContainerStates;
 use client::time::now;
-use maud::{Markup, html};
-use model::access::{Rights, Role};
+use maud::html;
 use model::object::Object;
 use proto::control::{CompareStackRequest, StackHistoryRequest, StackPoint, stack_point};
 use proto::types::Kind;
@@ -17,7 +16,7 @@ use crate::live::LivePage;
 use crate::view::health::host_names;
 use crate::view::layout::{self, Section};
 use crate::view::paging::{PAGE_ROWS, PageQuery, pager};
-use crate::view::parts::{Tone, card, notice, sentence};
+use crate::view::parts::card;
 use crate::view::{chart, lists, node, revisions, stack, task};
 use crate::visit::Visit;
 
@@ -46,7 +45,6 @@ pub(super) async fn stack(visit: Visit, Path(name): Path<String>, query: PageQue
         let list = html! { @if services.total > 0 { (card("Services", lists::services(&services.rows))) (pager(&query, services.total)) } };
         Ok(vec![
             ("head", stack::head(&name, &services.rows, history.good, &visit.rights)),
-            ("stop", late_stop(&name, &visit.rights)),
             ("problems", reads::problems_of(daemon, "stack", Some(&name)).await),
             ("origin", stack::origin(&history, followed.as_ref(), now())),
             ("services", list),
@@ -60,20 +58,6 @@ pub(super) async fn stack(visit: Visit, Path(name): Path<String>, query: PageQue
         ])
     })
     .await
-}
-
-/// The error or the warnings of a stop that has outlasted its request, for all who may stop the stack.
-fn late_stop(name: &str, rights: &Rights) -> Markup {
-    match crate::stops::late_result(name).filter(|_| rights.has(Role::Operate, Some(name))) {
-        Some(Err(error)) => notice(
-            Tone::Bad,
-            html! { strong { "The last stop in this console has failed. " } (sentence(&error.message)) },
-        ),
-        Some(Ok(warnings)) => html! { @for warning in &warnings {
-            (notice(Tone::Warn, html! { strong { "From the last stop in this console: " } (sentence(warning)) }))
-        } },
-        None => html! {},
-    }
 }
 
 pub(super) async fn stack_revision(

@@ -58,6 +58,11 @@ impl CountedService {
         self.service.job.is_none() && self.status.running + done < self.status.desired
     }
 
+    /// Whether the service is stopped, and its tasks still wait for the end of others.
+    pub(crate) fn is_stopping(&self) -> bool {
+        self.service.is_stopped && self.status.running > 0
+    }
+
     /// Whether a start would repeat work. `stack` has the services of its stack.
     pub(crate) fn runs_once(&self, stack: &[Self]) -> bool {
         let is_done = self
@@ -77,6 +82,9 @@ impl CountedService {
     }
 
     fn state(&self) -> (Tone, &'static str) {
+        if self.is_stopping() {
+            return (Tone::Busy, "Stopping");
+        }
         if self.service.is_stopped {
             return (Tone::Idle, "Stopped");
         }

@@ -42,6 +42,7 @@ fn state(services: &[CountedService]) -> Markup {
         Some(tone @ (Tone::Bad | Tone::Warn)) => {
             badge(tone, &(counted(troubled, "service") + " not in order"))
         }
+        Some(_) if services.iter().any(CountedService::is_stopping) => badge(Tone::Busy, "Stopping"),
         Some(_) if stopped > 0 && stopped == lasting().count() => badge(Tone::Idle, "Stopped"),
         Some(_) if stopped > 0 => badge(Tone::Idle, "Partly stopped"),
         Some(Tone::Busy) => badge(Tone::Busy, "In progress"),

@@ -34,6 +34,16 @@ fn a_completed_migration_that_stays_stopped_leaves_its_stack_running() {
     }
 }
 
+#[test]
+fn a_stack_is_stopping_while_a_task_waits_for_its_turn() {
+    for (running, word) in [(1, "Stopping"), (0, "Stopped")] {
+        let mut db = service("db", running, 1, None);
+        Arc::make_mut(&mut db.service).is_stopped = true;
+        let stacks = [("shop".to_owned(), vec![db])];
+        assert!(stack::list(&stacks, &[], NOW).0.contains(word), "{word}");
+    }
+}
+
 fn service(name: &str, running: u64, desired: u32, rollout: Option<UpdateState>) -> CountedService {
     let mode = ServiceMode::Replicated { replicas: desired };
     let spec = ServiceSpec {
