@@ -208,7 +208,7 @@ classify! {
     types::Service {
         id, meta, spec, spec_version, previous_spec, update, ports, vips, name_vips, status, previous_version, made, history, scaled,
         repeated_version, owner, job, tally, is_asleep, is_stopped, started_at_ms, oldest_revision, route_handovers, earlier_authorities, login_moves,
-        restart_version, stop_timeout, is_health_rule_known, unbudgeted_version, has_added_replicas, shared_ports, named_copies: nothing
+        restart_version, stop_timeout, is_health_rule_known, unbudgeted_version, has_added_replicas, shared_ports, opened_ports, named_copies: nothing
     }
     types::ManualGuard { route, is_login, value, replaced, is_written, has_moved }
     types::StopTimeout { grace_ns, spec_version }
@@ -238,6 +238,7 @@ classify! {
     types::TaskStatus { state, at_ms, message, error, container, unready, activity, preempted_by, message_output: nothing, error_output: nothing }
     types::ServiceSlot { service, slot }
     types::ContainerStatus { id, pid, exit_code, oom_killed, exposed_port, route_ports, check, has_earlier_files, crashes, crashed_container, failed_companion, broken_companion, ended_companions, unstarted_companions, listening }
+    types::OpenedPort { revision, port, is_shared }
     types::Listening { declared, has_any_port, has_check, has_all_declared }
     types::RoutePorts { open, closed }
     types::TaskPort { number, http2, tcp, tls }

@@ -14,7 +14,7 @@ use crate::volumes::tests::{service, volume};
 
 const OWN: &str = "db-{{.Task.Slot}}";
 
-fn with(nodes: u128, mut web: ServiceSpec) -> Sim {
+pub(super) fn with(nodes: u128, mut web: ServiceSpec) -> Sim {
     let mut sim = Sim::new(nodes);
     web.update.progress_deadline = Duration::from_secs(20);
     sim.create(web);
@@ -22,12 +22,12 @@ fn with(nodes: u128, mut web: ServiceSpec) -> Sim {
     sim
 }
 
-fn steer(sim: &mut Sim, steer: Steer) {
+pub(super) fn steer(sim: &mut Sim, steer: Steer) {
     let made = admit::steer_rollout(&sim.state, "web", None, steer, sim.now);
     sim.admit(made);
 }
 
-fn why(sim: &Sim) -> String {
+pub(super) fn why(sim: &Sim) -> String {
     format!("{:?}", shortfall::reasons(&sim.state, sim.web()))
 }
 
@@ -41,25 +41,25 @@ fn grow(sim: &mut Sim, to: &str, change: impl FnOnce(&mut ServiceSpec)) {
 }
 
 /// Lets time pass, in which each running task reports the ports that `ports` gives for its image.
-fn run_listening(sim: &mut Sim, seconds: u64, ports: impl Fn(&str) -> Listening) {
+pub(super) fn run_listening(sim: &mut Sim, seconds: u64, ports: impl Fn(&str) -> Listening) {
     run_with_ports(sim, seconds, |task| ports(&task.spec.container.image));
 }
 
-fn server(replicas: u32) -> ServiceSpec {
+pub(super) fn server(replicas: u32) -> ServiceSpec {
     ServiceSpec {
         exposed_ports: vec![80],
         ..spec("a", replicas)
     }
 }
 
-fn port_80_if(is_open: bool) -> Listening {
+pub(super) fn port_80_if(is_open: bool) -> Listening {
     Listening {
         declared: is_open.then_some(80).into_iter().collect(),
         ..Listening::default()
     }
 }
 
-fn run_with_ports(sim: &mut Sim, seconds: u64, ports: impl Fn(&Task) -> Listening) {
+pub(super) fn run_with_ports(sim: &mut Sim, seconds: u64, ports: impl Fn(&Task) -> Listening) {
     for _ in 0..seconds * 4 {
         sim.settle();
         let before = sim.state.clone();

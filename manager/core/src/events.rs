@@ -291,6 +291,7 @@ mod tests {
             unbudgeted_version: None,
             has_added_replicas: false,
             shared_ports: Vec::new(),
+            opened_ports: Vec::new(),
             stop_timeout: None,
             is_health_rule_known: false,
             started_at: None,

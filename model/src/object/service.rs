@@ -60,9 +60,10 @@ pub struct Service {
     pub unbudgeted_version: Option<u64>,
     /// Whether the last update also raised the number of replicas, and no scaling has followed. See [`Service::is_growing`].
     pub has_added_replicas: bool,
-    /// The declared ports on which several earlier tasks have listened during the last update. No task of it, or of its rollback,
-    /// is passive on them.
+    /// The declared ports on which no task of the incomplete rollout may be passive, as [`Service::opened_ports`] has shown.
     pub shared_ports: Vec<u16>,
+    /// The ports on which the tasks of each stored revision have listened when a rollout replaced them, the oldest revision first.
+    pub opened_ports: Vec<OpenedPort>,
     /// The `-t` of the last command that has stopped the service or replaced its tasks.
     pub stop_timeout: Option<StopTimeout>,
     /// Whether no deploy needs to announce that unhealthy containers keep running. Releases before 0.7 replaced them.
@@ -77,6 +78,17 @@ pub struct Service {
     pub endpoint: Endpoint,
     /// The runs of the job; absent: the service is not a job.
     pub job: Option<JobStatus>,
+}
+
+/// A declared port on which a task of an earlier revision has listened.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct OpenedPort {
+    /// Number of the revision.
+    pub revision: u64,
+    /// The TCP port of the task.
+    pub port: u16,
+    /// Whether another running task had the port at the same time.
+    pub is_shared: bool,
 }
 
 /// The grace period that one command gives to the tasks that it stops or replaces.
@@ -171,6 +183,7 @@ impl Service {
             unbudgeted_version: None,
             has_added_replicas: false,
             shared_ports: Vec::new(),
+            opened_ports: Vec::new(),
             stop_timeout: None,
             is_health_rule_known: false,
             route_handovers: Vec::new(),

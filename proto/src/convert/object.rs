@@ -39,6 +39,7 @@ checked_messages! {
     s: m::Service, w::Service {
         id, meta, owner, spec, spec_version, previous_spec, previous_version, repeated_version, history, update, scaled, job,
         is_asleep, is_stopped, restart_version, stop_timeout, is_health_rule_known, unbudgeted_version, has_added_replicas, shared_ports,
+        opened_ports,
         oldest_revision, named_copies, route_handovers, earlier_authorities, login_moves;
         origin: made, started_at: started_at_ms
     }
@@ -54,6 +55,7 @@ checked_messages! {
         }
     };
 
+    p: m::OpenedPort, w::OpenedPort, in "opened_ports" { revision, port, is_shared };
     v: m::NameVip, w::NameVip, in "name_vips" { name, network, ip };
     a: m::EarlierAuthority, w::EarlierAuthority, in "earlier_authorities" { version, successor };
     l: m::LoginMove, w::LoginMove, in "login_moves" { is_of_route, name, url, earlier_url, earlier_service, earlier_headers, has_failed };

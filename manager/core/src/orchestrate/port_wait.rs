@@ -1,14 +1,14 @@
 //! Lets rollouts and moves wait until a new task without a health check listens on its ports.
 //!
-//! They wait for a minute, because a passive replica may never listen. But a port on which several tasks have listened counts as having
-//! no passive replicas, so a rollout waits for it as for a health check.
+//! They wait for a minute, because a passive replica may never listen. But a port on which several tasks have listened, or the only
+//! replica, counts as having no passive replicas, so a rollout waits for it as for a health check.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use model::Timestamp;
-use model::object::{Listening, Service, Task, UpdateState};
+use model::object::{Listening, OpenedPort, Service, Task, UpdateState};
 use model::units::format_duration;
 
 use super::begun::of_rollout;
@@ -18,6 +18,8 @@ use crate::state::{Scratch, State};
 const WAIT_MAX: Duration = Duration::from_secs(60);
 /// Number of tasks among which a new slot looks for a listener, so that a large service is not read once for each slot.
 const SIBLINGS_MAX: usize = 64;
+/// Most entries in [`Service::opened_ports`], which each change of the service writes to the log. The oldest revisions go first.
+const OPENED_MAX: usize = 4 * Listening::PORTS_MAX;
 
 /// Whether a task can take the place of another one: it is ready, and nothing waits for its ports.
 pub(super) fn is_up(state: &State, service: &Service, task: &Task, now: Timestamp) -> bool {
@@ -37,7 +39,7 @@ pub(super) fn must_listen(service: &Service, task: &Task) -> bool {
     needed_port(service, task).is_some()
 }
 
-/// A shared port that the present spec names, and on which a task has not listened.
+/// A needed port that the present spec names, and on which a task has not listened.
 fn needed_port(service: &Service, task: &Task) -> Option<u16> {
     if service.shared_ports.is_empty() || !service.is_between_specs() || service.ignores_budget() {
         return None;
@@ -88,29 +90,42 @@ pub(super) fn reason(service: &Service, task: &Task) -> String {
     }
 }
 
-/// Records the ports on which several earlier tasks have listened, before an update stops one. A rejected version proves nothing for a rollback.
-pub(super) fn note_shared_ports(scratch: &mut Scratch, service: &Service) {
-    if service
-        .update
-        .as_ref()
-        .is_none_or(|u| u.state != UpdateState::Updating)
-    {
+/// Records the ports of the earlier tasks before the active rollout stops one, and chooses those on which its own tasks must listen.
+/// A rollback needs the ports of its target, because a rejected version proves nothing.
+pub(super) fn note_ports(scratch: &mut Scratch, service: &Service) {
+    let Some(status) = service.update.as_ref().filter(|u| u.state.is_active()) else {
         return;
-    }
+    };
+    let (revision, mut seen) = (service.previous_number(), BTreeSet::new());
     let earlier = scratch
         .tasks_of_service(service.id)
         .filter(|t| t.fills_slot() && !service.is_current(t));
     let open = earlier
         .filter_map(|t| Listening::of(t))
         .flat_map(|own| &own.declared);
-    let mut seen = BTreeSet::new();
-    let shared = BTreeSet::from_iter(
-        open.filter(|port| !seen.insert(**port))
-            .chain(&service.shared_ports),
-    );
-    let shared = Vec::from_iter(shared.into_iter().copied().take(Listening::PORTS_MAX));
-    if shared != service.shared_ports {
-        scratch.edit_service(service.id, |s| s.shared_ports = shared);
+    let found = open.map(|&port| OpenedPort {
+        revision,
+        port,
+        is_shared: !seen.insert(port),
+    });
+    let known = (service.opened_ports.iter()).filter(|own| service.revision(own.revision).is_some());
+    let mut opened = Vec::from_iter(BTreeSet::from_iter(found.chain(known.copied())));
+    opened.drain(..opened.len().saturating_sub(OPENED_MAX));
+    let is_needed = |own: &&OpenedPort| {
+        let is_model = if status.state == UpdateState::RollbackStarted {
+            (service.revision(own.revision)).is_some_and(|spec| spec.task.runs_like(&service.spec.task))
+        } else {
+            own.revision == revision
+        };
+        is_model && (own.is_shared || service.spec.mode.replicas() == Some(1))
+    };
+    let needed = opened.iter().filter(is_needed).map(|own| own.port);
+    let needed = BTreeSet::from_iter(needed.chain(service.shared_ports.iter().copied()));
+    let needed = Vec::from_iter(needed.into_iter().take(Listening::PORTS_MAX));
+    if (&opened, &needed) != (&service.opened_ports, &service.shared_ports) {
+        scratch.edit_service(service.id, |s| {
+            (s.opened_ports, s.shared_ports) = (opened, needed)
+        });
     }
 }
 

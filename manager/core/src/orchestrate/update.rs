@@ -44,7 +44,7 @@ pub(super) fn drive(
 ) {
     resume_if_recovered(scratch, id, now, wake);
     if let Some(service) = scratch.service(id).cloned() {
-        port_wait::note_shared_ports(scratch, &service);
+        port_wait::note_ports(scratch, &service);
         port_wait::warn_if_late(scratch, &service, now);
     }
     let Some(service) = scratch.service(id).cloned() else {
@@ -840,10 +840,7 @@ fn complete(scratch: &mut Scratch, service: &Service, status: &UpdateStatus, war
     // If the rollout gave up on a new task, the old task continues.
     drop_prepared(scratch, service);
     scratch.edit_service(service.id, |s| {
-        // A later rollback returns to the version that has listened on them. `--ignore-budget` says that they prove nothing.
-        if state == UpdateState::RollbackCompleted || service.ignores_budget() {
-            s.shared_ports.clear();
-        }
+        s.shared_ports.clear();
         if let Some(u) = &mut s.update {
             u.state = state;
             u.set_message(message);
