@@ -78,3 +78,29 @@ fn the_port_of_an_only_replica_proves_nothing_for_a_rollback_of_several() {
     run_with_ports(&mut sim, 80, leads);
     assert_eq!(sim.rollout(), Some(UpdateState::RollbackCompleted));
 }
+
+#[test]
+fn a_rollback_has_the_order_of_updates_unless_it_has_its_own() {
+    use UpdateOrder::{StartFirst, StopFirst};
+    for (update, own, fewest) in [
+        (StartFirst, None, 1),
+        (StartFirst, Some(StopFirst), 0),
+        (StopFirst, None, 0),
+        (StopFirst, Some(StartFirst), 1),
+    ] {
+        let mut web = spec("a", 1);
+        (web.update.order, web.rollback.order) = (update, own.unwrap_or_default());
+        web.rollback.is_stop_first_explicit = own == Some(StopFirst);
+        let mut sim = with(1, web);
+        sim.update(image("b"));
+        sim.run(10);
+        sim.watch();
+        roll_back(&mut sim, None);
+        sim.run(10);
+        assert_eq!(
+            (sim.images(), sim.fewest),
+            (vec!["a"], fewest),
+            "{update:?} {own:?}"
+        );
+    }
+}

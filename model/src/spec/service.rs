@@ -112,6 +112,15 @@ impl ServiceSpec {
             && self.update.order == UpdateOrder::StopFirst
     }
 
+    /// The settings of rollbacks. They have the order of updates, unless the user wrote one for them.
+    pub fn rollback_config(&self) -> UpdateConfig {
+        let mut config = self.rollback.clone();
+        if config.order == UpdateOrder::StopFirst && !config.is_stop_first_explicit {
+            config.order = self.update.order;
+        }
+        config
+    }
+
     /// Whether new tasks may crash until the deadline of `config`. That needs a deadline, and restarts without a limit.
     pub fn is_patient(&self, config: &UpdateConfig) -> bool {
         let restart = &self.task.restart;

@@ -25,8 +25,8 @@ pub struct UpdateConfig {
     /// Whether the old task of a slot stops before the new one starts.
     #[spec(visible)]
     pub order: UpdateOrder,
-    /// Whether the user wrote the order stop-first, instead of leaving it to the default. A task then also stops first
-    /// when it leaves its node.
+    /// Whether the user wrote the order stop-first, instead of leaving it to the default. If that is the order of updates, a
+    /// task also stops first when it leaves its node.
     #[spec(visible)]
     pub is_stop_first_explicit: bool,
     /// Number of slots that get the new spec first, as canaries. The other slots wait until an operator promotes the

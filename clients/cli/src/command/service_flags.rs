@@ -229,7 +229,7 @@ pub(crate) struct SpecArgs {
     /// Share of tasks that may fail during a rollback, from 0 to 1 [default: 0]
     #[arg(long, value_name = "RATIO")]
     rollback_max_failure_ratio: Option<f64>,
-    /// Order in which a task is rolled back: stop-first or start-first [default: stop-first]
+    /// Order in which a task is rolled back: stop-first or start-first [default: the order of updates]
     #[arg(long, value_name = "ORDER", value_parser = choice(ORDER), hide_possible_values = true)]
     rollback_order: Option<UpdateOrder>,
     /// Time within which a rolled back task must run, or else it counts as failed; 0: no limit [default: 10m]
@@ -478,6 +478,9 @@ impl SpecArgs {
         set(&self.rollback_failure_action, &mut rollback.failure_action);
         set(&self.rollback_max_failure_ratio, &mut rollback.max_failure_ratio);
         set(&self.rollback_order, &mut rollback.order);
+        if let Some(order) = self.rollback_order {
+            rollback.is_stop_first_explicit = order == UpdateOrder::StopFirst;
+        }
         set(&self.rollback_deadline, &mut rollback.progress_deadline);
     }
 }

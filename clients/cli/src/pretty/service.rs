@@ -34,7 +34,7 @@ pub(crate) fn service(s: &Service, networks: &[Arc<Network>]) -> String {
     }
     placement(&mut sheet, s);
     rollout(&mut sheet, "Update", &spec.update);
-    rollout(&mut sheet, "Rollback", &spec.rollback);
+    rollout(&mut sheet, "Rollback", &spec.rollback_config());
     container(&mut sheet, &spec.task);
     resources(&mut sheet, &spec.task.resources);
     let name = |id: NetworkId| networks.iter().find(|n| n.id == id).map(|n| n.spec.name.as_str());

@@ -130,7 +130,12 @@ pub fn service(
             &old.update,
             old.name.is_empty(),
         )?,
-        rollback: rollout::update("RollbackConfig", body.rollback_config, &old.rollback, false)?,
+        rollback: rollout::update(
+            "RollbackConfig",
+            body.rollback_config,
+            &old.rollback,
+            old.name.is_empty(),
+        )?,
         endpoint: endpoint::endpoint(body.endpoint_spec, &old.endpoint)?,
         schedule: body.schedule.or(old.schedule.clone(), job::schedule)?,
         autoscale: body.autoscale.or(old.autoscale.clone(), autoscale)?,

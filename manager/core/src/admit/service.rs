@@ -115,9 +115,8 @@ fn drop_meaningless(spec: &mut ServiceSpec) {
         if spec.mode.is_job() && config.is_default() {
             config.monitor = None;
         }
+        config.is_stop_first_explicit &= config.order == UpdateOrder::StopFirst;
     }
-    spec.update.is_stop_first_explicit &= spec.update.order == UpdateOrder::StopFirst;
-    spec.rollback.is_stop_first_explicit = false;
 }
 
 /// Refuses volumes with driver options that no host supports. Options that any service already uses for the same volume

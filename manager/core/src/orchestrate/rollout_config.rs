@@ -15,7 +15,10 @@ pub(super) fn config_of(
     slots: usize,
 ) -> UpdateConfig {
     let mut config = service.rollout_config().clone();
-    if status.state == UpdateState::Updating && keeps_only_task(state, service) {
+    if status.state == UpdateState::RollbackStarted {
+        config = service.spec.rollback_config();
+    }
+    if status.state.is_active() && !config.is_stop_first_explicit && keeps_only_task(state, service) {
         config.order = UpdateOrder::StartFirst;
     }
     config = service.spec.slots.applied_to(&config, slots as u64);

@@ -223,7 +223,7 @@ fn surge(spec: &ServiceSpec, slots: u64) -> u64 {
         && !spec.leaves_first(&spec.task)
         && spec.task.reservations() == Reservations::default();
     of(&spec.slots.applied_to(&spec.update, slots))
-        .max(of(&spec.slots.applied_to(&spec.rollback, slots)))
+        .max(of(&spec.slots.applied_to(&spec.rollback_config(), slots)))
         .max(u64::from(keeps_only_task))
 }
 
