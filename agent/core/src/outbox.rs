@@ -7,6 +7,8 @@ use model::object::{Task, TaskStatus};
 use model::task_state::TaskState;
 use model::{TaskId, Timestamp};
 
+use crate::{LocalTask, Seen};
+
 /// Maximum number of task statuses in one message. The managers write them as one entry of the Raft log, which stays
 /// below 1 MiB.
 pub const BATCH_MAX: usize = 512;
@@ -27,6 +29,19 @@ pub fn has_lost_changes(known: &Task, sent: &Task) -> bool {
 /// the managers that stored it may be lost.
 pub fn is_end_unconfirmed(known: &Task, reported: &TaskStatus) -> bool {
     reported.state.is_terminal() && known.desired.is_live() && !known.status.state.is_terminal()
+}
+
+/// The answer to the question whether a task has outlived its watch. `known` is its last status, and `runs` looks at its process.
+pub fn watch_answer(
+    task: &Task,
+    known: &TaskStatus,
+    local: &LocalTask,
+    runs: impl FnOnce() -> bool,
+) -> Option<bool> {
+    known.has_outlived_watch.or_else(|| {
+        let is_due = task.watch_asked_at.is_some() && matches!(local.seen, Seen::Running(_)) && runs();
+        is_due.then_some(local.offline.attempts.is_empty())
+    })
 }
 
 /// Whether a status must be sent at once, because the managers make decisions by it. Accepted, Preparing and Starting only

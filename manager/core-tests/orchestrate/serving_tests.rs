@@ -3,10 +3,13 @@
 use std::time::Duration;
 
 use manager_core::admit::{self, Steer};
-use model::object::{Listening, Task, UpdateState};
+use manager_core::network::confirmations::Confirmations;
+use manager_core::txn::{Action, Txn};
+use model::object::{Listening, NodeState, Object, Task, UpdateState};
 use model::spec::{ServiceSpec, UpdateOrder};
+use model::{Level, NodeId};
 
-use super::stop_budget_tests::{port_80_if, run_listening, run_with_ports, server, steer, with};
+use super::stop_budget_tests::{port_80_if, run_listening, run_with_ports, server, steer, why, with};
 use crate::orchestrate::tests::{Sim, image, spec};
 
 fn roll_back(sim: &mut Sim, to: Option<u64>) {
@@ -103,4 +106,142 @@ fn a_rollback_has_the_order_of_updates_unless_it_has_its_own() {
             "{update:?} {own:?}"
         );
     }
+}
+
+#[test]
+fn start_first_keeps_the_old_task_for_the_watch_of_one_without_a_check_or_a_port() {
+    for (name, has_check, has_any_port, next, want) in [
+        ("it crashes after 4 s", false, false, "brief", vec!["a"]),
+        ("it lasts", false, false, "b", vec!["b"]),
+        ("a check has passed", true, false, "brief", vec![]),
+        ("it listens", false, true, "brief", vec![]),
+    ] {
+        let mut sim = with(1, spec("a", 1));
+        sim.update(|web| {
+            image(next)(web);
+            (web.update.order, web.update.monitor) = (UpdateOrder::StartFirst, Some(Duration::from_secs(60)));
+        });
+        run_listening(&mut sim, 8, |_| Listening {
+            has_check,
+            has_any_port,
+            ..Listening::default()
+        });
+        assert_eq!(sim.images(), want, "{name}");
+    }
+}
+
+#[test]
+fn a_task_that_passes_its_readiness_check_and_crashes_at_once_replaces_nothing() {
+    let mut sim = with(1, spec("a", 1));
+    sim.update(|web| {
+        image("broken")(web);
+        (web.update.order, web.update.monitor) = (UpdateOrder::StartFirst, Some(Duration::ZERO));
+        web.task.container.readiness = Some(model::spec::Healthcheck {
+            net: Some(model::spec::NetProbe::Tcp { port: 80 }),
+            ..Default::default()
+        });
+    });
+    for _ in 0..20 {
+        sim.settle();
+        sim.agents();
+        sim.now = sim.now + Duration::from_millis(100);
+    }
+    assert_eq!(sim.images(), ["a"]);
+}
+
+/// A service whose only new task has just started, on a node of this level.
+fn watched(next: &str, level: Level) -> Sim {
+    let mut sim = with(1, spec("a", 1));
+    let mut node = (**sim.state.node(NodeId(1)).expect("there")).clone();
+    node.description.level = level;
+    sim.commit(Txn {
+        expect: Vec::new(),
+        actions: vec![Action::Put(Object::Node(node.into()))],
+    });
+    sim.confirmations = Some(Confirmations::default());
+    sim.update(image(next));
+    sim.run(2);
+    assert_eq!(sim.images(), [next]);
+    sim
+}
+
+#[test]
+fn a_crash_in_the_watch_fails_the_rollout_however_late_it_is_reported() {
+    for is_leader_away in [false, true] {
+        let mut sim = watched("brief", Level::OURS);
+        if is_leader_away {
+            sim.now = sim.now + Duration::from_secs(600);
+        } else {
+            sim.dead.insert(NodeId(1));
+            sim.run(30);
+            assert_eq!(sim.rollout(), Some(UpdateState::Updating));
+            sim.dead.clear();
+        }
+        sim.run(1);
+        assert_eq!(sim.rollout(), Some(UpdateState::Paused), "{is_leader_away}");
+    }
+}
+
+#[test]
+fn the_wait_for_the_end_of_a_watch_is_named_and_has_several_ends() {
+    use UpdateState::{Completed, Paused};
+    type Event = fn(&mut Sim);
+    let rows: [(&str, Event, UpdateState); 4] = [
+        ("the node answers", |sim| sim.dead.clear(), Completed),
+        (
+            "two minutes pass",
+            |sim| sim.now = sim.now + Duration::from_secs(120),
+            Completed,
+        ),
+        (
+            "an operator ends it",
+            |sim| steer(sim, Steer::IgnoreBudget),
+            Completed,
+        ),
+        (
+            "the node has restarted the task",
+            |sim| {
+                let (task, mut status) = (sim.running()[0].id, sim.running()[0].status.clone());
+                status.has_outlived_watch = Some(false);
+                sim.commit(Txn {
+                    expect: Vec::new(),
+                    actions: vec![Action::TaskStatus {
+                        node: NodeId(1),
+                        task,
+                        status,
+                    }],
+                });
+            },
+            Paused,
+        ),
+    ];
+    for (name, event, want) in rows {
+        let mut sim = watched("b", Level::OURS);
+        sim.dead.insert(NodeId(1));
+        sim.node_seen(1, NodeState::Disconnected);
+        sim.run(10);
+        assert!(
+            why(&sim).contains("n1 to confirm that web.1 still runs"),
+            "{name}: {}",
+            why(&sim)
+        );
+        event(&mut sim);
+        sim.run(1);
+        assert_eq!(sim.rollout(), Some(want), "{name}");
+    }
+}
+
+#[test]
+fn the_answer_of_a_node_costs_no_time_and_a_node_of_level_8_needs_none() {
+    let ends = [Level::new(8), Level::OURS].map(|level| {
+        let mut sim = watched("b", level);
+        sim.dead.extend((level < Level::OURS).then_some(NodeId(1)));
+        for _ in 0..100 {
+            sim.settle();
+            sim.agents();
+            sim.now = sim.now + Duration::from_millis(50);
+        }
+        sim.web().update.as_ref().and_then(|u| u.completed_at)
+    });
+    assert!(ends[0].is_some() && ends[0] == ends[1], "{ends:?}");
 }

@@ -303,7 +303,18 @@ impl Sim {
                     state,
                     at: self.now,
                     error: error.into(),
+                    has_outlived_watch: task.status.has_outlived_watch,
                     ..TaskStatus::new(self.now)
+                };
+                actions.push(Action::TaskStatus {
+                    node,
+                    task: task.id,
+                    status,
+                });
+            } else if task.watch_asked_at.is_some() && task.status.has_outlived_watch.is_none() {
+                let status = TaskStatus {
+                    has_outlived_watch: Some(true),
+                    ..task.status.clone()
                 };
                 actions.push(Action::TaskStatus {
                     node,

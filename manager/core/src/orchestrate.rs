@@ -34,6 +34,7 @@ pub(crate) mod stop_budget;
 pub(crate) mod stop_timeout;
 mod update;
 pub mod waits;
+mod watch;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -73,6 +74,9 @@ pub(crate) fn reconcile(
     let mut wake = Wake::default();
     wake.at_some(drive(scratch, id, nodes, now, ids));
     nodes.show(scratch, id, &mut wake);
+    if nodes.has_answers() {
+        watch::ask(scratch, id, now, &mut wake);
+    }
     stop_timeout::hand_down(scratch, id);
     wake.at
 }

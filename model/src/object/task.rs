@@ -88,6 +88,10 @@ pub struct Task {
     pub files_from: Option<TaskId>,
     /// The grace period of the command that stops the task. It replaces those of all containers.
     pub stop_grace: Option<Duration>,
+    /// Whether the watch of a rollout ends for this task only with [`TaskStatus::has_outlived_watch`].
+    pub is_watched: bool,
+    /// When the leader has asked the node for that answer.
+    pub watch_asked_at: Option<Timestamp>,
 }
 
 /// How a task is lost with its node.
@@ -136,6 +140,8 @@ impl Default for Task {
             keeps_files: false,
             files_from: None,
             stop_grace: None,
+            is_watched: false,
+            watch_asked_at: None,
         }
     }
 }
@@ -362,6 +368,8 @@ pub struct TaskStatus {
     pub preempted_by: Option<(ServiceId, SlotKey)>,
     /// The output of the probe or hook whose failure `message` or `error` tells. These two never contain it.
     pub quote: Option<Box<StatusOutput>>,
+    /// The answer to [`Task::watch_asked_at`], which never changes; false: the task runs, but its node has restarted it without a manager.
+    pub has_outlived_watch: Option<bool>,
 }
 
 /// The subject of the message in a task's status. Code uses this value and never the words of the message.
@@ -419,10 +427,17 @@ impl TaskStatus {
             preempted_by,
             // Other output alone is not worth a log entry.
             quote: _,
+            has_outlived_watch,
         } = self;
         let told = (&known.state, &known.message, &known.error, &known.container);
-        let flags = (known.unready, known.activity, known.preempted_by);
-        (state, message, error, container) != told || (*unready, *activity, *preempted_by) != flags
+        let flags = (
+            known.unready,
+            known.activity,
+            known.preempted_by,
+            known.has_outlived_watch,
+        );
+        (state, message, error, container) != told
+            || (*unready, *activity, *preempted_by, *has_outlived_watch) != flags
     }
 
     /// Creates the status of a new task.
@@ -437,6 +452,7 @@ impl TaskStatus {
             activity: Activity::Other,
             preempted_by: None,
             quote: None,
+            has_outlived_watch: None,
         }
     }
 }

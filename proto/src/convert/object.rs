@@ -72,13 +72,13 @@ checked_messages! {
 
     t: m::Task, w::Task {
         id, meta, service, service_name, service_labels, slot, spec, spec_version, node, desired, status, addresses,
-        host_ports, fence, iteration, granted, volumes, moving, loss, was_lost, must_pass_check, keeps_files, files_from;
+        host_ports, fence, iteration, granted, volumes, moving, loss, was_lost, must_pass_check, keeps_files, files_from, is_watched;
         run_at: run_at_ms, running_at: running_at_ms, unready_at: unready_at_ms, crashed_at: crashed_at_ms, ended_at: ended_at_ms,
-        stop_grace: stop_grace_ns, missing_since: missing_since_ms
+        stop_grace: stop_grace_ns, missing_since: missing_since_ms, watch_asked_at: watch_asked_at_ms
     }
     write { spec_of: String::new() };
 
-    s: m::TaskStatus, w::TaskStatus, in "status" { state, message, error, container, unready; at: at_ms }
+    s: m::TaskStatus, w::TaskStatus, in "status" { state, message, error, container, unready, has_outlived_watch; at: at_ms }
     write {
         activity: w::Activity::from(s.activity).into(),
         message_output: s.quote.as_ref().map(|quote| quote.of_message.clone()).unwrap_or_default(),

@@ -381,9 +381,11 @@ async fn report(
 /// What an agent says of a task: it runs as soon as it is to.
 fn react(task: &types::Task) -> Option<dispatch::TaskUpdate> {
     let state = task.status.as_ref().map_or(0, |s| s.state);
+    let has_outlived_watch = task.watch_asked_at_ms.map(|_| true);
+    let is_asked = task.status.as_ref().and_then(|s| s.has_outlived_watch) != has_outlived_watch;
     let wanted = match task.desired() {
         types::DesiredState::DesiredReady if state < 384 => 384,
-        types::DesiredState::DesiredRunning if state < 512 => 512,
+        types::DesiredState::DesiredRunning if state < 512 || (state == 512 && is_asked) => 512,
         types::DesiredState::DesiredShutdown | types::DesiredState::DesiredRemove if state < 576 => 640,
         _ => return None,
     };
@@ -392,6 +394,7 @@ fn react(task: &types::Task) -> Option<dispatch::TaskUpdate> {
         status: Some(types::TaskStatus {
             state: wanted,
             at_ms: 1,
+            has_outlived_watch,
             ..types::TaskStatus::default()
         }),
     })

@@ -362,13 +362,16 @@ fn report(local: &Local, task: &Task, now: Timestamp, wall: i64) -> Option<TaskS
             })),
             ..ContainerStatus::default()
         });
-    let has_changed = unready != known.unready || container != known.container;
+    let has_outlived_watch = agent_core::outbox::watch_answer(task, known, &local.task, || true);
+    let has_changed = (unready, &container, has_outlived_watch)
+        != (known.unready, &known.container, known.has_outlived_watch);
     let news = state > known.state || (state == known.state && has_changed);
     // Lost reports are repeated until they are acknowledged, as in the real agent.
     (news && !known.state.is_terminal()).then(|| TaskStatus {
         state,
         unready,
         container,
+        has_outlived_watch,
         error: match &local.task.seen {
             Seen::Failed { error, .. } => error.clone(),
             _ => String::new(),

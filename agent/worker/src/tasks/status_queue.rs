@@ -95,6 +95,7 @@ mod tests {
                     activity: Default::default(),
                     preempted_by: None,
                     quote: None,
+                    has_outlived_watch: None,
                 };
                 queue.add(&Task::default(), status);
             }

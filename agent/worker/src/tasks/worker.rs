@@ -26,7 +26,7 @@ use agent_core::health::Health;
 use agent_core::hooks::{is_restart_by_policy, needs_post_start, time_before_grace};
 use agent_core::listening::ports_of_service;
 use agent_core::offline_restart::{OFFLINE_AFTER, OfflineRestarts};
-use agent_core::outbox::{has_lost_changes, is_end_unconfirmed, status_time};
+use agent_core::outbox::{has_lost_changes, is_end_unconfirmed, status_time, watch_answer};
 use agent_core::port_plan::PortPlan;
 use agent_core::readiness::{Readiness, was_unready};
 use agent_core::single::{Event, LOST_EXIT};
@@ -942,10 +942,11 @@ impl Worker {
             Some(why) => (Activity::NotReady, why),
             None => self.activity.clone(),
         };
-        let status = TaskStatus {
+        let known = self.reported.as_ref().unwrap_or(&self.task.status);
+        let mut status = TaskStatus {
             state,
             unready,
-            at: status_time(now(), self.reported.as_ref().unwrap_or(&self.task.status)),
+            at: known.at,
             message: message.text,
             activity,
             // Only a manager knows this and fills it in.
@@ -953,9 +954,23 @@ impl Worker {
             quote: StatusOutput::boxed(message.output, self.error_output.clone()),
             error,
             container: self.container_status(),
+            has_outlived_watch: known.has_outlived_watch,
         };
+        // Lists show this time as the start of the task, so the answer alone does not change it.
+        if status.is_news_to(known) {
+            status.at = status_time(now(), known);
+        }
+        // After a pause of the agent, the question may come before the event of an exit.
+        let runs = || {
+            self.pod.is_some()
+                || matches!(
+                    self.context.runtime.state(&self.task.runtime_id()),
+                    ContainerState::Running { .. }
+                )
+        };
+        status.has_outlived_watch = watch_answer(&self.task, known, &self.local, runs);
         // The managers have the last reported status or will get it, because it waits until it is acknowledged.
-        if status.is_news_to(self.reported.as_ref().unwrap_or(&self.task.status)) {
+        if status.is_news_to(known) {
             self.reported = Some(status.clone());
             self.context.statuses.add(&self.task, status);
         }

@@ -19,7 +19,7 @@ use crate::state::volumes::host_name;
 use crate::state::{Scratch, State};
 
 /// Longest wait for a node that does not answer. The restart of a daemon takes less.
-const PATIENCE: Duration = Duration::from_secs(120);
+pub(super) const PATIENCE: Duration = Duration::from_secs(120);
 /// Time after which the rollout names the node for which it waits. Ordinary waits are shorter, and cost no log entry.
 const NAMED_AFTER: Duration = Duration::from_secs(3);
 /// Most nodes that a message names.
@@ -115,6 +115,11 @@ impl<'a> NodeWait<'a> {
             groups: None,
             awaited: BTreeSet::new(),
         }
+    }
+
+    /// Whether real nodes answer, unlike in a preview.
+    pub(super) fn has_answers(&self) -> bool {
+        self.confirmations.is_some()
     }
 
     /// The nodes for which the step has waited.

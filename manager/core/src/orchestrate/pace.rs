@@ -13,7 +13,7 @@ pub(super) enum SlotProgress {
     Old,
     /// The slot has a new task that does not run yet, or is not ready.
     Changing,
-    /// The new task of the slot runs. The rollout watches it until this time.
+    /// The new task of the slot runs. The rollout watches it until this time, and until its node has answered.
     Watched(Timestamp),
     /// The new task of the slot has run long enough to count as good, since this time. Zero: the slot belongs to no group.
     Done(Timestamp),

@@ -9,6 +9,7 @@ use model::spec::{FailureAction, Life, UpdateConfig};
 use super::begun::of_rollout;
 use super::port_wait::must_listen;
 use super::restart::ended_by_itself;
+use super::watch;
 use crate::state::Scratch;
 
 /// Number of crashes in one task that make a loop. Their delays give a sidecar 12 s or more to wait for the container that it needs.
@@ -61,8 +62,8 @@ pub(super) fn failure_window(config: &UpdateConfig) -> Duration {
     config.monitor_or_default() + config.delay
 }
 
-/// Whether a task of the new spec ended before it ran, or within the [`failure_window`]. A canary may fail at any time
-/// until it is promoted.
+/// Whether a task of the new spec ended before it ran, within the [`failure_window`], or before its node confirmed the watch. A canary
+/// may fail at any time until it is promoted.
 pub(super) fn failed_in_rollout(
     service: &Service,
     status: &UpdateStatus,
@@ -70,8 +71,9 @@ pub(super) fn failed_in_rollout(
     config: &UpdateConfig,
     task: &Task,
 ) -> bool {
-    let watched = |ran| is_watched(status, config, task.over_at().since(ran));
-    ended_in_rollout(service, deadlines_from, task) && task.running_at.is_none_or(watched)
+    let watched = |ran| is_watched(status, config, task.over_at().since(ran)) || watch::lacks_answer(task);
+    (ended_in_rollout(service, deadlines_from, task) && task.running_at.is_none_or(watched))
+        || watch::was_restarted(service, deadlines_from, task)
 }
 
 /// Whether a task of the new spec ended by itself, and not because its work was done. Tasks that ended before the rollout
@@ -125,8 +127,11 @@ pub(super) fn has_recovered(scratch: &Scratch, service: &Service, status: &Updat
             && !must_listen(service, t)
             && t.status.container.as_ref().is_some_and(|c| c.pid != 0)
     };
-    let has_crashed =
-        |t: &Task| ended_in_rollout(service, status.started_at, t) || t.crashed_at >= Some(status.started_at);
+    let has_crashed = |t: &Task| {
+        ended_in_rollout(service, status.started_at, t)
+            || t.crashed_at >= Some(status.started_at)
+            || watch::was_restarted(service, status.started_at, t)
+    };
     service.spec.task.life() == Life::Compose
         && status.failed_slots.iter().all(|slot| {
             let new = Vec::from_iter(
@@ -160,7 +165,10 @@ pub(super) fn last_error(scratch: &Scratch, service: &Service) -> QuotedText {
                 ended_by_itself(t)
                     .then(|| t.over_at())
                     .or(t.crashed_at.filter(|_| t.is_live()))
-                    .or((t.broken_companion().is_some() || t.is_unhealthy()).then_some(t.status.at))?,
+                    .or((t.broken_companion().is_some()
+                        || t.is_unhealthy()
+                        || t.status.has_outlived_watch == Some(false))
+                    .then_some(t.status.at))?,
             ))
         })
         .max_by_key(|(t, at)| (*at, t.id));

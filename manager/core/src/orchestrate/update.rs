@@ -28,7 +28,9 @@ use super::rollout_failures::{
 use super::route_handover::keeps_only_task;
 use super::slot_order::{self, is_available};
 use super::stop_budget::StopBudget;
-use super::{SlotTasks, Wake, by_slot, dependencies, make_task, may_have_process, port_wait, recreate};
+use super::{
+    SlotTasks, Wake, by_slot, dependencies, make_task, may_have_process, port_wait, recreate, watch,
+};
 use crate::state::{Scratch, State};
 
 /// Drives a rollout by one step: counts failed slots, pauses or rolls back if too many failed, replaces the tasks of
@@ -153,16 +155,11 @@ pub(super) fn drive(
         );
     }
     wake.at_some(budget.changes_at());
-    for p in progress.values() {
-        match p {
-            SlotProgress::Watched(until) => wake.at(*until),
-            SlotProgress::Done(_)
-            | SlotProgress::GivenUp
-            | SlotProgress::Changing
-            | SlotProgress::Old
-            | SlotProgress::Empty
-            | SlotProgress::Vacant
-            | SlotProgress::NoPlace => {}
+    for own in progress.values() {
+        if let SlotProgress::Watched(until) = *own
+            && until > now
+        {
+            wake.at(until);
         }
     }
     let is_over = |p: &SlotProgress| {
@@ -562,10 +559,11 @@ fn progress_of(
         return SlotProgress::Changing;
     }
     let good_at = watched_since(service, config, fresh) + config.monitor_or_default();
+    let is_watched = good_at > now || (of_rollout(service, fresh) && watch::is_open(service, fresh, now));
     // A task from before the rollout needs no check. Rollbacks leave such tasks running. A pause does not end a watch.
     let began = service.update.as_ref().map_or(Timestamp(0), |u| u.started_at);
     if fresh.meta.created_at < began {
-        if of_rollout(service, fresh) && good_at > now {
+        if of_rollout(service, fresh) && is_watched {
             return SlotProgress::Watched(good_at);
         }
         return SlotProgress::Done(Timestamp(0));
@@ -574,7 +572,7 @@ fn progress_of(
     if !port_wait::is_up(state, service, fresh, now) {
         return SlotProgress::Changing;
     }
-    if good_at > now {
+    if is_watched {
         SlotProgress::Watched(good_at)
     } else if of_rollout(service, fresh) {
         SlotProgress::Done(good_at)
@@ -595,10 +593,6 @@ fn hand_over(
     now: Timestamp,
     wake: &mut Wake,
 ) {
-    // A patient rollout expects crashes, so the old task stays for a watch that the service asks for.
-    let stay = config.monitor.filter(|time| {
-        !time.is_zero() && service.spec.is_patient(config) && config.order == UpdateOrder::StartFirst
-    });
     let needs_no_node = recreate::stops_without_successor(scratch, service);
     for tasks in slots.values() {
         let fresh = tasks.iter().rev().find(|t| t.is_live() && service.is_current(t));
@@ -607,12 +601,15 @@ fn hand_over(
         let Some(fresh) = fresh.or_else(done) else {
             continue;
         };
-        let good_at = stay.map(|time| watched_since(service, config, fresh) + time);
-        if let Some(at) = good_at.filter(|at| *at > now && fresh.is_ready()) {
-            wake.at(at);
+        let order = order_of(service, config, tasks);
+        if order == UpdateOrder::StartFirst
+            && fresh.is_ready()
+            && let Some(end) = watch::end_of_overlap(service, config, fresh)
+            && (end > now || (fresh.watch_asked_at.is_some() && watch::is_open(service, fresh, now)))
+        {
+            wake.at_some(Some(end).filter(|end| *end > now));
             continue;
         }
-        let order = order_of(service, config, tasks);
         let enough = match order {
             UpdateOrder::StopFirst => {
                 fresh.status.state >= TaskState::Ready || (needs_no_node && fresh.lacks_node())

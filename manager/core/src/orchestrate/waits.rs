@@ -7,7 +7,7 @@ use model::spec::UpdateOrder;
 
 use super::rollout_config::config_of;
 use super::stop_budget::StopBudget;
-use super::{by_slot, leave, port_wait, recreate, slot_order};
+use super::{by_slot, leave, port_wait, recreate, slot_order, watch};
 use crate::state::State;
 use crate::state::volumes::node_argument;
 
@@ -92,8 +92,11 @@ fn of_move(state: &State, service: &Service) -> Option<String> {
 }
 
 /// Says for which nodes the rollout of a service has waited some seconds; `None` if for none.
-pub fn of_nodes(_: &State, service: &Service) -> Option<String> {
-    let status = service.update.as_ref().filter(|u| !u.awaited_nodes.is_empty())?;
+pub fn of_nodes(state: &State, service: &Service) -> Option<String> {
+    let status = service.update.as_ref()?;
+    if status.awaited_nodes.is_empty() {
+        return watch::reason(state, service);
+    }
     Some(format!(
         "the rollout waits up to 2 minutes for {} to confirm the new addresses: start the daemon there, or read its log; to go on at once, \
          run `rswarm service resume --ignore-budget {}`",
