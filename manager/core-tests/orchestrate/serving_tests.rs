@@ -245,3 +245,20 @@ fn the_answer_of_a_node_costs_no_time_and_a_node_of_level_8_needs_none() {
     });
     assert!(ends[0].is_some() && ends[0] == ends[1], "{ends:?}");
 }
+
+#[test]
+fn a_rollout_that_goes_on_after_a_pause_keeps_the_rest_of_its_delay() {
+    let mut sim = with(1, spec("a", 2));
+    sim.update(|web| {
+        image("b")(web);
+        web.update.delay = Duration::from_secs(30);
+    });
+    for step in [Steer::Pause, Steer::Resume] {
+        sim.run(10);
+        steer(&mut sim, step);
+    }
+    sim.run(15);
+    assert_eq!(sim.images(), ["b", "a"]);
+    sim.run(5);
+    assert_eq!(sim.images(), ["b"; 2]);
+}

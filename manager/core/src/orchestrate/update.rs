@@ -22,8 +22,8 @@ use super::restart::{PREPARE_PAUSE, ended_by_itself, wait_after};
 use super::revision::{resumed, roll_back};
 use super::rollout_config::config_of;
 use super::rollout_failures::{
-    canaries, counts_unhealthy, crashed_inside, ended_in_rollout, failed_in_rollout, has_recovered,
-    is_patient, last_error, monitor_now, watched_since,
+    canaries, counts_unhealthy, crashed_inside, ended_in_rollout, failed_in_rollout, failure_window,
+    has_recovered, is_patient, last_error, monitor_now, watched_since,
 };
 use super::route_handover::keeps_only_task;
 use super::slot_order::{self, is_available};
@@ -742,8 +742,16 @@ fn begin(
         .map(|u| u.failed_slots.clone())
         .unwrap_or_default();
     let pace = pace(&progress, config, !failed.is_empty());
-    if pace.not_before > now {
-        wake.at(pace.not_before);
+    // Tasks from before a pause belong to no group, but their delay goes on.
+    let began = service.update.as_ref().map_or(Timestamp(0), |u| u.started_at);
+    let not_before = (slots.values().flatten())
+        .filter(|t| {
+            !config.delay.is_zero() && of_rollout(service, t) && t.is_running() && t.meta.created_at < began
+        })
+        .map(|t| watched_since(service, config, t) + failure_window(config))
+        .fold(pace.not_before, Timestamp::max);
+    if not_before > now {
+        wake.at(not_before);
         return;
     }
     let most = canaries.map_or(usize::MAX, |most| most.saturating_sub(begun));
