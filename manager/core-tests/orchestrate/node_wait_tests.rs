@@ -412,3 +412,55 @@ fn a_node_may_know_the_tasks_that_started_just_after_its_last_heartbeat() {
     case.run(10);
     assert_eq!(case.old_tasks(), 2);
 }
+
+#[test]
+fn the_wait_for_a_node_is_no_part_of_the_deadline_of_a_task_that_needs_room() {
+    let mut web = published(2, UpdateOrder::StartFirst);
+    (web.slots.max_surge, web.slots.max_unavailable) = ("2".into(), "1".into());
+    web.task.resources.reservations.memory = model::Bytes(3 << 30);
+    let mut case = Case::new(web);
+    case.disconnect();
+    case.sim.update(image("b"));
+    case.run(40);
+    assert_eq!(
+        (case.old_tasks(), case.sim.rollout()),
+        (2, Some(UpdateState::Updating))
+    );
+    case.set_status(NodeState::Ready, 0, false);
+    case.run(15);
+    assert_eq!(
+        (case.sim.images(), case.message()),
+        (vec!["b"; 2], "update completed")
+    );
+}
+
+#[test]
+fn a_rollback_that_changes_no_task_waits_only_for_a_node_that_may_use_a_stopped_one() {
+    for (name, has_seen_new_task) in [
+        ("it has left before the update", false),
+        ("it knows the new task", true),
+    ] {
+        let mut web = published(1, UpdateOrder::StartFirst);
+        (web.update.monitor, web.slots.patient) = (Some(Duration::from_secs(15)), true);
+        let mut case = Case::new(web);
+        if !has_seen_new_task {
+            case.disconnect();
+        }
+        case.sim.update(image("brief"));
+        case.run(3);
+        if has_seen_new_task {
+            case.disconnect();
+        }
+        case.run(4);
+        let made = admit::rollback_service(&case.sim.state, "web", None, None, case.sim.now);
+        case.sim.admit(made);
+        // Only the log tells a new leader what the node may know.
+        case.sim.confirmations = Some(Confirmations::default());
+        case.run(5);
+        assert_eq!(
+            (case.sim.images(), case.is_complete()),
+            (vec!["a"], !has_seen_new_task),
+            "{name}"
+        );
+    }
+}

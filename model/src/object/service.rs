@@ -528,6 +528,8 @@ pub struct UpdateStatus {
     pub waiting: bool,
     /// The nodes for whose confirmation the rollout has waited some seconds, such as `node h2`; empty: none.
     pub awaited_nodes: String,
+    /// The end of the last such wait.
+    pub node_wait_ended_at: Option<Timestamp>,
     /// The verdict of the cluster about the canaries, with its evidence; empty: there is none. The rollback after an abort has it, too.
     pub verdict: String,
     /// The warning about the first new task that has not listened on its ports within a minute, or, at the end, about the
@@ -558,6 +560,7 @@ impl UpdateStatus {
             is_held: false,
             waiting: false,
             awaited_nodes: String::new(),
+            node_wait_ended_at: None,
             verdict: String::new(),
             port_warning: String::new(),
         }

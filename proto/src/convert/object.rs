@@ -67,7 +67,7 @@ checked_messages! {
 
     u: m::UpdateStatus, w::UpdateStatus {
         state, message, full_message, failed_slots, total_slots, promoted, timed_out, is_held, waiting, awaited_nodes, verdict, port_warning;
-        started_at: started_at_ms, completed_at: completed_at_ms, last_slot_at: last_slot_at_ms
+        started_at: started_at_ms, completed_at: completed_at_ms, last_slot_at: last_slot_at_ms, node_wait_ended_at: node_wait_ended_at_ms
     };
 
     t: m::Task, w::Task {

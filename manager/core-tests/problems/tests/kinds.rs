@@ -47,6 +47,7 @@ fn two(service: &mut Service) {
 fn paused(service: &mut Service) {
     service.update = Some(UpdateStatus {
         awaited_nodes: String::new(),
+        node_wait_ended_at: None,
         port_warning: String::new(),
         is_held: false,
         state: UpdateState::Paused,

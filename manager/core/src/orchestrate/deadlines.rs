@@ -40,7 +40,7 @@ fn ran(service: &Service, deadlines_from: Timestamp, config: &UpdateConfig, task
 }
 
 /// The time at which the new task of a slot must run; `None` if the rollout has not begun to change the slot, if the task
-/// waits for the grace period of the old one, or if no deadline is configured.
+/// waits for the grace period of the old one or for nodes, or if no deadline is configured.
 pub(super) fn deadline_of(
     service: &Service,
     deadlines_from: Timestamp,
@@ -62,6 +62,13 @@ pub(super) fn deadline_of(
     // When a ready task becomes unready, the deadline starts again.
     let unready_at = (tasks.iter()).filter_map(|t| t.unready_at.filter(|_| is_unready(service, t)));
     let mut since = first.meta.created_at.max(deadlines_from);
+    if let Some(status) = service.update.as_ref().filter(|_| !has_failed) {
+        // The new task may need the room of an old one that the nodes still use.
+        if !status.awaited_nodes.is_empty() {
+            return None;
+        }
+        since = since.max(status.node_wait_ended_at.unwrap_or_default());
+    }
     // The wait for a predecessor is no fault of the new spec. The waits of restarts are.
     for attempt in [first].into_iter().chain(new) {
         since = since.max(end_of_wait(tasks, attempt)?);

@@ -13,6 +13,7 @@ use model::task_state::{DesiredState, TaskState};
 use model::{NodeId, ServiceId, TaskId, Timestamp};
 
 use super::Wake;
+use super::begun::of_rollout;
 use crate::network::confirmations::Confirmations;
 use crate::nodes::node_health::heartbeat_for;
 use crate::state::volumes::host_name;
@@ -170,10 +171,21 @@ impl<'a> NodeWait<'a> {
             return Some(String::new());
         }
         let (mut awaited, mut passed) = (BTreeSet::new(), BTreeSet::new());
+        let has_new_task = serving.iter().any(|task| of_rollout(service, task));
         for group in self.groups(state, service) {
-            if group.uses_stopped_task(state) || !serving.iter().all(|task| group.knows(state, task)) {
+            let is_outdated = group.uses_stopped_task(state);
+            if is_outdated || !serving.iter().all(|task| group.knows(state, task)) {
                 awaited.extend(&group.nodes);
                 passed.extend(&group.passed);
+            }
+            for (node, since) in group
+                .disconnected
+                .iter()
+                .filter(|_| !is_outdated && !has_new_task)
+            {
+                if !may_have_missed_stop(state, service, *since) {
+                    awaited.remove(node);
+                }
             }
         }
         if !awaited.is_empty() {
@@ -209,9 +221,10 @@ impl<'a> NodeWait<'a> {
         let nodes = nodes.unwrap_or_default();
         if status.awaited_nodes != nodes && scratch.has_room(id) {
             scratch.edit_service(id, |s| {
-                s.update
-                    .iter_mut()
-                    .for_each(|u| u.awaited_nodes.clone_from(&nodes))
+                if let Some(u) = &mut s.update {
+                    u.node_wait_ended_at = nodes.is_empty().then_some(self.now);
+                    u.awaited_nodes = nodes;
+                }
             });
         }
     }
@@ -226,6 +239,22 @@ impl<'a> NodeWait<'a> {
     }
 }
 
+/// A node takes assignments after its last heartbeat too, until the next one is due.
+fn unnoticed(state: &State) -> Duration {
+    let heartbeat = (state.cluster()).map(|cluster| heartbeat_for(cluster.heartbeat, state.node_count()));
+    2 * heartbeat.unwrap_or_default()
+}
+
+/// Whether a node that has learned nothing after `since` may send clients to a task that serves no more.
+fn may_have_missed_stop(state: &State, service: &Service, since: Timestamp) -> bool {
+    let heard_at = since - unnoticed(state);
+    state.tasks_of_service(service.id).any(|task| {
+        !task.is_live()
+            && task.running_at.is_some_and(|at| at <= since)
+            && task.ended_at.is_none_or(|at| at >= heard_at)
+    })
+}
+
 /// Sorts the nodes that send clients to a service by what they have confirmed.
 fn group(
     state: &State,
@@ -235,9 +264,7 @@ fn group(
     now: Timestamp,
 ) -> Vec<SenderGroup> {
     let mut groups: Vec<SenderGroup> = Vec::new();
-    // A node takes assignments after its last heartbeat too, until the next one is due.
-    let heartbeat = (state.cluster()).map(|cluster| heartbeat_for(cluster.heartbeat, state.node_count()));
-    let unnoticed = 2 * heartbeat.unwrap_or_default();
+    let unnoticed = unnoticed(state);
     for node in senders {
         let (status, view) = (&node.status, confirmations.view(node.id, service.id));
         let is_overdue = status.silent >= PATIENCE
