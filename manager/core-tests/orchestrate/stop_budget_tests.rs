@@ -536,8 +536,29 @@ fn the_update_of_a_global_service_leaves_a_paused_node_to_the_last() {
     let mut sim = with(3, web);
     sim.node_spec(1, |n| n.availability = Availability::Pause);
     sim.update(image("b"));
-    sim.run(60);
-    assert_eq!(sim.images(), ["a", "b", "b"]);
+    sim.run(4);
+    assert_eq!(sim.images(), ["a", "b", "a"]);
+    sim.run(20);
+    assert_eq!(
+        (sim.images(), sim.rollout()),
+        (vec!["b"; 3], Some(UpdateState::Completed))
+    );
+    sim.update(|web| {
+        image("crash")(web);
+        (web.update.parallelism, web.update.failure_action) = (0, FailureAction::Rollback);
+    });
+    sim.run(30);
+    assert_eq!(
+        sim.images(),
+        ["b"; 3],
+        "a rollback restores the task of the paused node"
+    );
+    sim.node_spec(1, |n| n.availability = Availability::Drain);
+    sim.run(5);
+    sim.node_spec(1, |n| n.availability = Availability::Pause);
+    sim.update(image("c"));
+    sim.run(10);
+    assert_eq!(sim.nodes(), [2, 3], "a paused node without a task gets none");
 }
 
 #[test]

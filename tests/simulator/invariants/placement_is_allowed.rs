@@ -51,8 +51,8 @@ pub(super) fn check(seen: &Seen<'_>) -> Result<(), String> {
     Ok(())
 }
 
-/// Whether the availability of a node allows a new task. A paused node still starts the tasks of its volumes. So does a drained
-/// one after a move has failed, unless the operator has asked for stop-first, or the deadline has passed.
+/// Whether the availability of a node allows a new task. A paused node still starts the tasks of its volumes, and those of the rollout
+/// of a global service. A drained one starts the tasks of its volumes after a move has failed, unless the operator has asked for stop-first, or the deadline has passed.
 fn is_available(seen: &Seen<'_>, node: &Node, task: &Task) -> bool {
     let known = task
         .volumes
@@ -61,7 +61,10 @@ fn is_available(seen: &Seen<'_>, node: &Node, task: &Task) -> bool {
     let mut own = known.filter(|volume| volume.home == Some(node.id));
     match node.spec.availability {
         Availability::Active => true,
-        Availability::Pause => own.next().is_some(),
+        Availability::Pause => {
+            let service = seen.after.service(task.service);
+            own.next().is_some() || service.is_some_and(|s| s.spec.mode.is_global() && s.is_between_specs())
+        }
         Availability::Drain => {
             // `volume inspect --cluster` shows how the last moves have ended.
             let has_failed =

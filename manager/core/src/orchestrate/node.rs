@@ -8,6 +8,7 @@ use model::object::{Availability, Node, NodeState, Service, SlotKey, Task};
 use model::{NodeId, ServiceId};
 
 use super::lost;
+use super::restart::ended_by_itself;
 use crate::schedule::filter;
 use crate::state::volumes;
 use crate::state::{Scratch, State};
@@ -20,7 +21,19 @@ pub(super) fn is_eligible(state: &State, node: &Node, service: &Service) -> bool
         NodeState::Disconnected => service.spec.mode.is_job(),
         NodeState::Unknown | NodeState::Down => false,
     };
-    is_there && node.spec.availability == Availability::Active && filter::may_run(state, node, service)
+    let has_task = || {
+        let tasks = || state.tasks_of_slot(service.id, SlotKey::Node(node.id));
+        tasks().any(|t| t.is_live())
+            || tasks()
+                .max_by_key(|t| t.fence)
+                .is_some_and(|t| ended_by_itself(t))
+    };
+    let takes_tasks = match node.spec.availability {
+        Availability::Active => true,
+        Availability::Pause => filter::passes_pause(service) && has_task(),
+        Availability::Drain => false,
+    };
+    is_there && takes_tasks && filter::may_run(state, node, service)
 }
 
 /// The nodes on which a global service should have a task.

@@ -715,7 +715,7 @@ fn begin(
     // A canary needs a node.
     serving.extend(idle.extract_if(.., |slot| canaries.is_some() && has_no_place(&slots[slot])));
     let mut waiting = [idle, serving].concat();
-    // The slot of a global service cannot change while its node takes no tasks, and would hold up the others.
+    // The slot of a global service cannot change while its node is away, and would hold up the others. A paused node comes last too.
     waiting.sort_by_cached_key(|slot| slots[slot].iter().any(|t| node::keeps(scratch, t)));
     let mut is_held = |state: &State, tasks: &SlotTasks| {
         order_of(service, config, tasks) == UpdateOrder::StopFirst

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use model::object::{Availability, Node, NodeRole, NodeState, PortInUse, Service, SlotKey, Task};
-use model::spec::{ATTACHMENT_LABEL, TaskSpec, UpdateOrder};
+use model::spec::{ATTACHMENT_LABEL, ServiceMode, TaskSpec, UpdateOrder};
 use model::task_state::DesiredState;
 use model::{Level, NodeId, ServiceId, Timestamp};
 
@@ -61,6 +61,7 @@ pub(super) struct Requirements {
     confined: Option<Arc<Service>>,
     /// The level that the program of the node should have; absent: any.
     least_level: Option<Level>,
+    passes_pause: bool,
     neighbours: Neighbours,
     pub(super) volumes: VolumeNeeds,
     /// Whether only the free CPU and memory must be checked for each node. All other requirements are then equal for
@@ -96,6 +97,7 @@ impl Requirements {
                 .filter(|own| own.spec.is_confined)
                 .cloned(),
             least_level: is_new_spec(state, task.service, &task.spec).then(|| state.level()),
+            passes_pause: state.service(task.service).is_some_and(|own| passes_pause(own)),
             neighbours,
             volumes,
             is_size_alone,
@@ -126,7 +128,8 @@ impl Requirements {
                     && self.volumes.has_failed_to_move()
             }
         };
-        if !(takes(node) || is_home && node.status.state == NodeState::Ready && keeps_own()) {
+        let is_passed = self.passes_pause && node.spec.availability == Availability::Pause;
+        if !(takes(node) || node.status.state == NodeState::Ready && (is_passed || is_home && keeps_own())) {
             return Some(ExclusionReason::NotReady);
         }
         (node.description.disk_is_short && !is_home).then_some(ExclusionReason::Disk)
@@ -236,6 +239,11 @@ pub(super) fn check_by(
 /// Whether a node takes new tasks: it is ready, and neither paused nor drained.
 pub fn takes(node: &Node) -> bool {
     node.status.state == NodeState::Ready && node.spec.availability == Availability::Active
+}
+
+/// Whether paused nodes take the tasks of a service, because a rollout must replace the ones that they have.
+pub(crate) fn passes_pause(service: &Service) -> bool {
+    service.spec.mode == ServiceMode::Global && service.is_between_specs()
 }
 
 /// Whether a node still runs the release whose state was converted.
