@@ -237,7 +237,7 @@ classify! {
     }
     types::TaskStatus { state, at_ms, message, error, container, unready, activity, preempted_by, has_outlived_watch, message_output: nothing, error_output: nothing }
     types::ServiceSlot { service, slot }
-    types::ContainerStatus { id, pid, exit_code, oom_killed, exposed_port, route_ports, check, has_earlier_files, crashes, crashed_container, failed_companion, broken_companion, ended_companions, unstarted_companions, listening }
+    types::ContainerStatus { id, pid, exit_code, oom_killed, exposed_port, route_ports, check, has_earlier_files, crashes, crashed_container, failed_companion, broken_companion, ended_companions, unstarted_companions, listening, has_broken_disk }
     types::OpenedPort { revision, port, is_shared }
     types::Listening { declared, has_any_port, has_check, has_all_declared }
     types::RoutePorts { open, closed }

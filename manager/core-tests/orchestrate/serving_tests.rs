@@ -262,3 +262,31 @@ fn a_rollout_that_goes_on_after_a_pause_keeps_the_rest_of_its_delay() {
     sim.run(5);
     assert_eq!(sim.images(), ["b"; 2]);
 }
+
+#[test]
+fn a_member_on_a_broken_disk_keeps_its_clients_but_lets_no_other_member_stop() {
+    let mut sim = with(
+        3,
+        crate::volumes::tests::service("web", 3, &["db-{{.Task.Slot}}"]),
+    );
+    let report = |sim: &mut Sim, has_broken_disk| {
+        let task = *sim
+            .running()
+            .iter()
+            .find(|t| t.name() == "web.2")
+            .expect("it runs");
+        let (node, task, mut status) = (task.node.expect("placed"), task.id, task.status.clone());
+        status.container.get_or_insert_default().has_broken_disk = has_broken_disk;
+        sim.commit(Txn {
+            expect: Vec::new(),
+            actions: vec![Action::TaskStatus { node, task, status }],
+        });
+    };
+    report(&mut sim, true);
+    sim.update(image("b"));
+    sim.run(30);
+    assert_eq!((sim.fewest, sim.rollout()), (3, Some(UpdateState::Paused)));
+    report(&mut sim, false);
+    sim.run(30);
+    assert_eq!(sim.images(), ["b"; 3]);
+}

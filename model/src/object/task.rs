@@ -242,6 +242,11 @@ impl Task {
             .is_some_and(|c| c.has_earlier_files)
     }
 
+    /// See [`ContainerStatus::has_broken_disk`].
+    pub fn has_broken_disk(&self) -> bool {
+        self.status.container.as_ref().is_some_and(|c| c.has_broken_disk)
+    }
+
     /// Whether both tasks have the same spec and service labels, so that one copy of them is enough.
     pub fn has_spec_of(&self, other: &Self) -> bool {
         self.spec == other.spec && self.service_labels == other.service_labels
@@ -492,6 +497,8 @@ pub struct ContainerStatus {
     pub unstarted_companions: Vec<String>,
     /// The ports on which the task has listened. Absent until the task runs, and in the host's network.
     pub listening: Option<Box<Listening>>,
+    /// Whether the disk of one of the task's volumes takes no writes.
+    pub has_broken_disk: bool,
 }
 
 /// The ports on which a task has listened, apart from those on loopback. It only grows, and stays after the task's end.

@@ -143,6 +143,8 @@ pub(super) struct Worker {
     unhealthy: Option<QuotedText>,
     /// Tells whether the agent is without a session with the managers, and since when.
     absence: watch::Receiver<ManagerAbsence>,
+    /// Changes when a disk of the node breaks or is repaired.
+    volume_changes: watch::Receiver<()>,
     /// Begin and end of the last long disconnection from the managers that this worker has handled.
     last_gap: Option<(Timestamp, Timestamp)>,
     /// Message for the status of the task: how often this node restarted it without a manager.
@@ -186,6 +188,7 @@ impl Worker {
         };
         Self {
             absence: context.contact.absence(),
+            volume_changes: context.volumes.changes(),
             last_gap: None,
             error_output: String::new(),
             ports: ports::PortProbes::of(&task),
@@ -417,6 +420,7 @@ impl Worker {
             verdict = self.checks.next() => self.judge(verdict),
             () = self.ports.take_result() => {}
             () = pod::news(&mut self.pod) => {}
+            Ok(()) = self.volume_changes.changed(), if !self.task.volumes.is_empty() => {}
             // The sender is dropped when the agent stops.
             changed = self.absence.changed() => return changed.is_ok(),
             () = sleep => {}

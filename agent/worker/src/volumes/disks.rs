@@ -132,7 +132,7 @@ impl Volumes {
     }
 
     /// Why nothing can be written to the folder of a volume. The disk of all volumes counts only for those without one of their own.
-    pub(super) fn why_disk_is_broken(&self, name: &str) -> Option<String> {
+    pub(crate) fn why_disk_is_broken(&self, name: &str) -> Option<String> {
         let broken = self.broken.lock().of_volumes.clone();
         let has_own = || self.disks(name).is_ok_and(|own| own.contains(Path::new("")));
         let shared = || {

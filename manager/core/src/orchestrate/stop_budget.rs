@@ -165,10 +165,12 @@ impl<'a> StopBudget<'a> {
         reported_by.or_else(|| port_wait::ends_at(state, self.service, task, self.now))
     }
 
-    /// The last change of the node, for a task that was ready when its daemon became silent.
+    /// The last change of a ready task on a broken disk, or of the node of one whose daemon is silent. Its readiness proves nothing.
     pub(super) fn unheard_since(&self, state: &State, task: &Task) -> Option<Timestamp> {
         let node = state.node(task.node.filter(|_| task.is_live())?)?;
-        (node.status.is_silent() && self.serves(state, task)).then_some(node.meta.updated_at)
+        let silent_since = node.status.is_silent().then_some(node.meta.updated_at);
+        let since = silent_since.or(task.has_broken_disk().then_some(task.meta.updated_at));
+        since.filter(|_| self.serves(state, task))
     }
 
     fn counted(&mut self, state: &State) -> &SlotCount {

@@ -269,6 +269,8 @@ impl Worker {
             route_ports: (self.local.served || is_partly_open).then(|| self.ports.found.clone()),
             check: self.task.check_standing().max(self.container.as_ref()?.check),
             listening: self.sockets.watch.found().cloned().map(Box::new),
+            has_broken_disk: (self.task.volumes.iter())
+                .any(|claim| self.context.volumes.why_disk_is_broken(&claim.name).is_some()),
             ..self.container.clone()?
         })
     }
