@@ -17,6 +17,8 @@ const PAUSE_MIN: Duration = Duration::from_millis(3);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// The pause after [`START`]. Many images expose a port that their program never opens.
 const LATE_PAUSE: Duration = Duration::from_secs(5);
+/// Longest pause for a standby, whose clients fail until the nodes know that it has taken over.
+const STANDBY_PAUSE: Duration = Duration::from_millis(250);
 /// Shortest and longest pause for a task without any port, if no client waits for one.
 const IDLE_PAUSES: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(30));
 
@@ -24,6 +26,18 @@ const IDLE_PAUSES: (Duration, Duration) = (Duration::from_millis(20), Duration::
 pub fn ports_of_service<'a>(task: &Task, set: &'a AssignmentSet) -> Option<&'a BTreeSet<u16>> {
     let declared = &set.services.get(&task.service)?.access.declared_ports;
     (!declared.is_empty()).then_some(declared)
+}
+
+/// Whether another task of the service listens on a declared port on which `task` does not.
+pub fn is_standby(task: &Task, set: &AssignmentSet) -> bool {
+    set.services.get(&task.service).is_some_and(|service| {
+        let closed = &service.access.closed_ports;
+        let is_closed =
+            |task: TaskId, port: &u16| closed.get(&task).is_some_and(|ports| ports.contains(port));
+        (service.access.declared_ports.iter()).any(|port| {
+            is_closed(task.id, port) && service.backends.iter().any(|other| !is_closed(other.task, port))
+        })
+    })
 }
 
 /// The addresses of the tasks that receive connections, with the declared ports on which they have not listened. `serving` contains
@@ -82,6 +96,8 @@ pub struct SocketWatch {
     declared: BTreeSet<u16>,
     /// Whether `declared` has the ports of the service. A node may get a task before them.
     pub knows_service: bool,
+    /// Whether [`is_standby`] has ever held. It holds no more when the listener has ended, and the task is about to take over.
+    pub was_standby: bool,
     /// Whether the task ran before this agent started.
     is_adopted: bool,
     first_look: Option<Timestamp>,
@@ -128,6 +144,9 @@ impl SocketWatch {
             (true, false) => LATE_PAUSE,
             (false, _) => age.clamp(IDLE_PAUSES.0, IDLE_PAUSES.1),
         };
+        if lacks_port && self.was_standby {
+            return Some(last + pause.min(STANDBY_PAUSE).max(rest));
+        }
         // A new agent takes over all tasks at once, and few of them have just started.
         let rest = if self.is_adopted { PAUSE_MAX } else { rest };
         Some(last + pause.max(rest))
@@ -163,7 +182,7 @@ mod tests {
             ("it has just started", 80..81, 0..0, false, 0, Some(3)),
             ("a slow start", 80..81, 0..0, false, 3_200, Some(400)),
             ("one of two ports", 80..82, 80..81, false, 50_000, Some(1_000)),
-            ("a standby", 80..81, 0..0, false, 900_000, Some(5_000)),
+            ("an unused port", 80..81, 0..0, false, 900_000, Some(5_000)),
             ("a worker", 0..0, 0..0, false, 900_000, Some(30_000)),
             ("it listens", 80..81, 80..82, false, 0, None),
             ("an undeclared port", 0..0, 80..81, false, 0, None),
@@ -182,6 +201,22 @@ mod tests {
                 watch.found().unwrap().declared.len() <= Listening::PORTS_MAX,
                 "{name}"
             );
+        }
+    }
+
+    #[test]
+    fn a_standby_is_looked_at_often_until_it_listens() {
+        let mut watch = SocketWatch {
+            was_standby: true,
+            is_adopted: true,
+            ..SocketWatch::default()
+        };
+        watch.declare([80].into());
+        watch.looked(Timestamp(0));
+        watch.looked(Timestamp(900_000));
+        for (open, wanted) in [(BTreeSet::new(), Some(Timestamp(900_250))), ([80].into(), None)] {
+            watch.add(&open, !open.is_empty(), false);
+            assert_eq!(watch.next_look(Duration::ZERO), wanted);
         }
     }
 

@@ -932,6 +932,28 @@ fn a_service_works_while_other_members_serve_and_gets_no_advice_to_use_old_data(
 }
 
 #[test]
+fn a_standby_has_no_closed_port_while_another_task_listens() {
+    for (closed, want) in [(vec![7], None), (vec![7, 8], Some(K::PortClosed))] {
+        let mut watch = Watch::new();
+        provoke(&mut watch, K::PortClosed);
+        watch.task(1, Running, |t| {
+            (t.id, t.slot) = (model::TaskId(8), SlotKey::Replica(2));
+            let listening = t
+                .status
+                .container
+                .get_or_insert_default()
+                .listening
+                .get_or_insert_default();
+            listening.declared.insert(80);
+        });
+        watch.observed.node_facts.entry(H2).or_default().closed_ports =
+            closed.into_iter().map(model::TaskId).collect();
+        watch.after(100);
+        assert_eq!(watch.after(100), Vec::from_iter(want));
+    }
+}
+
+#[test]
 fn members_may_share_a_node_while_too_few_nodes_fit() {
     let mut watch = Watch::new();
     members(&mut watch, [1, 1, 3]);

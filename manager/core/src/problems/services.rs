@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use model::job::{JobStatus, RunState};
 use model::node_facts::NodeFacts;
-use model::object::{Service, Task, UpdateState};
+use model::object::{Listening, Service, Task, UpdateState};
 use model::problem::ProblemKind as K;
 use model::spec::{ATTACHMENT_LABEL, PublishMode};
 use model::units::format_duration;
@@ -67,7 +67,17 @@ pub(super) fn find(
     let killed = BTreeSet::from_iter(reported(|facts| &facts.memory_kills).map(|task| task.service));
     let is_overdue = |at: Timestamp| now.since(at) >= LISTEN_TIME;
     let deaf = reported(|facts| &facts.closed_ports).filter(|task| task.running_at.is_some_and(is_overdue));
-    let deaf = BTreeSet::from_iter(deaf.map(|task| task.service));
+    let closed = BTreeSet::from_iter(reported(|facts| &facts.closed_ports).map(|task| task.id));
+    let is_standby = |task: &Task| {
+        let listens = |other: &Task| {
+            other.is_live()
+                && !closed.contains(&other.id)
+                && Listening::of(other).is_some_and(|own| !own.declared.is_empty())
+        };
+        let mut others = state.tasks_of_service(task.service);
+        task.host_ports.is_empty() && others.any(|other| listens(other) && other.spec.runs_like(&task.spec))
+    };
+    let deaf = BTreeSet::from_iter(deaf.filter(|task| !is_standby(task)).map(|task| task.service));
     for service in state.services() {
         let spec = &service.spec;
         let is_watched = !service.is_stopped

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use agent_core::Seen;
-use agent_core::listening::{SocketWatch, ports_of_service};
+use agent_core::listening::{SocketWatch, is_standby, ports_of_service};
 use model::Timestamp;
 use model::object::Task;
 use model::spec::Protocol;
@@ -56,6 +56,7 @@ impl Worker {
     fn declare_ports(&mut self) {
         let of_service = ports_of_service(&self.task, &self.order.borrow().set).cloned();
         self.sockets.watch.knows_service = self.order.borrow().set.services.contains_key(&self.task.service);
+        self.sockets.watch.was_standby |= is_standby(&self.task, &self.order.borrow().set);
         let published = self
             .task
             .host_ports
