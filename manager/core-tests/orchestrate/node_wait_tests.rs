@@ -29,6 +29,7 @@ fn published(replicas: u32, order: UpdateOrder) -> ServiceSpec {
     let mut web = spec("a", replicas);
     web.endpoint.ports = vec![port(8080, PublishMode::Ingress)];
     (web.update.order, web.update.monitor) = (order, Some(Duration::ZERO));
+    web.update.is_stop_first_explicit = order == UpdateOrder::StopFirst;
     web.update.progress_deadline = Duration::from_secs(20);
     web.rollback = web.update.clone();
     web

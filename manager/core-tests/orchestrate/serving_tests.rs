@@ -6,11 +6,11 @@ use manager_core::admit::{self, Steer};
 use manager_core::network::confirmations::Confirmations;
 use manager_core::txn::{Action, Txn};
 use model::object::{Listening, NodeState, Object, Task, UpdateState};
-use model::spec::{ServiceSpec, UpdateOrder};
+use model::spec::{PublishMode, ServiceSpec, UpdateOrder};
 use model::{Level, NodeId};
 
 use super::stop_budget_tests::{port_80_if, run_listening, run_with_ports, server, steer, why, with};
-use crate::orchestrate::tests::{Sim, image, spec};
+use crate::orchestrate::tests::{Sim, image, port, spec};
 
 fn roll_back(sim: &mut Sim, to: Option<u64>) {
     let made = admit::rollback_service(&sim.state, "web", None, to, sim.now);
@@ -289,4 +289,42 @@ fn a_member_on_a_broken_disk_keeps_its_clients_but_lets_no_other_member_stop() {
     report(&mut sim, false);
     sim.run(30);
     assert_eq!(sim.images(), ["b"; 3]);
+}
+
+#[test]
+fn the_only_task_behind_a_published_port_outlives_a_bad_successor_if_two_may_run() {
+    type Edit = fn(&mut ServiceSpec);
+    let rows: [(&str, Edit, usize); 4] = [
+        ("no order", |_| {}, 1),
+        ("stop-first", |s| s.update.is_stop_first_explicit = true, 0),
+        (
+            "a port of the host",
+            |s| s.endpoint.ports = vec![port(8080, PublishMode::Host)],
+            0,
+        ),
+        (
+            "data",
+            |s| s.task.container.mounts = vec![crate::volumes::tests::volume("data", None)],
+            0,
+        ),
+    ];
+    for (name, edit, want) in rows {
+        let mut web = spec("a", 1);
+        web.endpoint.ports = vec![port(8080, PublishMode::Ingress)];
+        edit(&mut web);
+        let mut sim = with(1, web);
+        sim.update(image("unready"));
+        sim.run(25);
+        assert_eq!(sim.running().len(), want, "{name}");
+        sim.update(image("b"));
+        sim.run(10);
+        sim.watch();
+        roll_back(&mut sim, None);
+        sim.run(10);
+        assert_eq!(
+            (sim.images(), sim.fewest),
+            (vec!["a"], want),
+            "{name}: the rollback"
+        );
+    }
 }

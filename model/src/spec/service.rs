@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use super::{
-    Autoscale, Companion, ContainerSpec, Dependency, DependencyCondition, EndpointSpec, Labels, LogDriver,
-    Mount, NetworkAttachment, OnDisconnect, Placement, Protocol, Rebalance, Resources, RestartPolicy,
-    Schedule, UpdateConfig, UpdateOrder,
+    Autoscale, Companion, ContainerSpec, Dependency, DependencyCondition, EndpointSpec, Labels, Life,
+    LogDriver, Mount, NetworkAttachment, OnDisconnect, Placement, PortSpec, Protocol, PublishMode, Rebalance,
+    Resources, RestartPolicy, Schedule, UpdateConfig, UpdateOrder,
 };
 
 /// Label of a job that runs one command beside a service of its stack. The value is the name of that service.
@@ -110,6 +110,14 @@ impl ServiceSpec {
     pub fn is_exclusive(&self, task: &TaskSpec) -> bool {
         matches!(task.on_disconnect, OnDisconnect::StopAfter(_))
             && self.update.order == UpdateOrder::StopFirst
+    }
+
+    /// Whether clients from outside would notice a gap: the service has a route, or is one of Swarm with a TCP port on all nodes.
+    pub fn is_site(&self) -> bool {
+        let is_on_all_nodes =
+            |port: &PortSpec| port.mode == PublishMode::Ingress && port.protocol == Protocol::Tcp;
+        self.has_routes()
+            || (self.task.life() == Life::Swarm && self.endpoint.ports.iter().any(is_on_all_nodes))
     }
 
     /// The settings of rollbacks. They have the order of updates, unless the user wrote one for them.

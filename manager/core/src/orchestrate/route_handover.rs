@@ -165,7 +165,7 @@ pub(crate) fn may_run_twice(spec: &TaskSpec) -> bool {
         && (spec.networks.iter()).all(|n| n.address.is_none() && n.address6.is_none())
 }
 
-/// Whether the only task behind a route runs until its successor is ready, although the user has written no order.
+/// Whether the only task of a site runs until its successor is ready, although the user has written no order.
 pub(super) fn keeps_only_task(state: &State, service: &Service) -> bool {
     let spec = &service.spec;
     let fits_twice = |task: &TaskSpec| {
@@ -179,7 +179,7 @@ pub(super) fn keeps_only_task(state: &State, service: &Service) -> bool {
     let allows_it = |task: &Task| {
         task.desired != DesiredState::Ready && task.host_ports.is_empty() && fits_twice(&task.spec)
     };
-    spec.has_routes()
+    spec.is_site()
         && matches!(spec.mode, ServiceMode::Replicated { replicas: 1 })
         && !spec.update.is_stop_first_explicit
         && !spec.slots.is_ordered()

@@ -216,10 +216,10 @@ fn surge(spec: &ServiceSpec, slots: u64) -> u64 {
         (UpdateOrder::StartFirst, 0) => slots,
         (UpdateOrder::StartFirst, most) => slots.min(u64::from(most)),
     };
-    // The only task behind a route stays until its successor is ready.
+    // The only task of a site stays until its successor is ready.
     let keeps_only_task = slots == 1
         && matches!(spec.mode, ServiceMode::Replicated { .. })
-        && spec.has_routes()
+        && spec.is_site()
         && !spec.leaves_first(&spec.task)
         && spec.task.reservations() == Reservations::default();
     of(&spec.slots.applied_to(&spec.update, slots))
