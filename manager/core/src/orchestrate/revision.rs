@@ -66,7 +66,7 @@ pub(crate) fn replace(scratch: &mut Scratch, id: ServiceId, spec: ServiceSpec, n
     });
 }
 
-/// The ports that a completed update of level 8 has left hold only for a return to the version before it.
+/// A change inherits the needed ports only from an incomplete rollout. Level 8 has also kept them for the rollback of a completed one.
 fn forget_shared_ports(s: &mut Service) {
     if !s.is_between_specs() {
         s.shared_ports.clear();

@@ -9,7 +9,7 @@ use model::spec::{FailureAction, Life, UpdateConfig};
 use super::begun::of_rollout;
 use super::port_wait::must_listen;
 use super::restart::ended_by_itself;
-use super::watch;
+use super::watch::{self, watched_since};
 use crate::state::Scratch;
 
 /// Number of crashes in one task that make a loop. Their delays give a sidecar 12 s or more to wait for the container that it needs.
@@ -17,14 +17,6 @@ const LOOP_CRASHES: u32 = 8;
 
 /// A program with a wrong argument or a missing file ends within this time.
 const FIRST_WATCH: Duration = Duration::from_secs(1);
-
-/// The beginning of the watch of a running task. A crash that is no failure yet begins it anew.
-pub(super) fn watched_since(service: &Service, config: &UpdateConfig, task: &Task) -> Timestamp {
-    let crashed_at = task
-        .crashed_at
-        .filter(|_| service.spec.is_patient(config) && of_rollout(service, task));
-    task.running_at.max(crashed_at).unwrap_or(task.status.at)
-}
 
 /// The `monitor` time. A patient rollout without a readiness check takes at least [`FIRST_WATCH`], until one new task has lasted so long.
 pub(super) fn monitor_now(

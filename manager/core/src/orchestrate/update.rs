@@ -23,11 +23,12 @@ use super::revision::{resumed, roll_back};
 use super::rollout_config::config_of;
 use super::rollout_failures::{
     canaries, counts_unhealthy, crashed_inside, ended_in_rollout, failed_in_rollout, failure_window,
-    has_recovered, is_patient, last_error, monitor_now, watched_since,
+    has_recovered, is_patient, last_error, monitor_now,
 };
 use super::route_handover::keeps_only_task;
 use super::slot_order::{self, is_available};
 use super::stop_budget::StopBudget;
+use super::watch::watched_since;
 use super::{
     SlotTasks, Wake, by_slot, dependencies, make_task, may_have_process, port_wait, recreate, watch,
 };

@@ -9,13 +9,20 @@ use model::{Level, ServiceId, Timestamp};
 use super::Wake;
 use super::begun::of_rollout;
 use super::node_wait::PATIENCE;
-use super::rollout_failures::watched_since;
 use crate::state::{Scratch, State};
 
 /// The leader asks so long before the end of a watch, so that the answer delays no rollout.
 const ASK_AHEAD: Duration = Duration::from_millis(200);
 /// A new task may pass a readiness or startup check within milliseconds, and crash at once.
 const AFTER_FIRST_PROBE: Duration = Duration::from_millis(200);
+
+/// The beginning of the watch of a running task. A crash that is no failure yet begins it anew.
+pub(super) fn watched_since(service: &Service, config: &UpdateConfig, task: &Task) -> Timestamp {
+    let crashed_at = task
+        .crashed_at
+        .filter(|_| service.spec.is_patient(config) && of_rollout(service, task));
+    task.running_at.max(crashed_at).unwrap_or(task.status.at)
+}
 
 /// Marks the new tasks of a rollout as watched, and asks their nodes when the watches end. A node of level 8 cannot answer.
 pub(super) fn ask(scratch: &mut Scratch, id: ServiceId, now: Timestamp, wake: &mut Wake) {
