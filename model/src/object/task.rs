@@ -90,6 +90,10 @@ pub struct Task {
     pub stop_grace: Option<Duration>,
     /// When the leader told the task to end, because its service is stopped or removed. Only a task with dependencies has it.
     pub stop_ordered_at: Option<Timestamp>,
+    /// Whether the watch of a rollout ends for this task only with [`TaskStatus::has_outlived_watch`].
+    pub is_watched: bool,
+    /// When the leader has asked the node for that answer.
+    pub watch_asked_at: Option<Timestamp>,
 }
 
 /// How a task is lost with its node.
@@ -139,6 +143,8 @@ impl Default for Task {
             files_from: None,
             stop_grace: None,
             stop_ordered_at: None,
+            is_watched: false,
+            watch_asked_at: None,
         }
     }
 }
@@ -237,6 +243,11 @@ impl Task {
             .container
             .as_ref()
             .is_some_and(|c| c.has_earlier_files)
+    }
+
+    /// See [`ContainerStatus::has_broken_disk`].
+    pub fn has_broken_disk(&self) -> bool {
+        self.status.container.as_ref().is_some_and(|c| c.has_broken_disk)
     }
 
     /// Whether both tasks have the same spec and service labels, so that one copy of them is enough.
@@ -373,6 +384,8 @@ pub struct TaskStatus {
     pub preempted_by: Option<(ServiceId, SlotKey)>,
     /// The output of the probe or hook whose failure `message` or `error` tells. These two never contain it.
     pub quote: Option<Box<StatusOutput>>,
+    /// The answer to [`Task::watch_asked_at`], which never changes; false: the task runs, but its node has restarted it without a manager.
+    pub has_outlived_watch: Option<bool>,
 }
 
 /// The subject of the message in a task's status. Code uses this value and never the words of the message.
@@ -430,10 +443,17 @@ impl TaskStatus {
             preempted_by,
             // Other output alone is not worth a log entry.
             quote: _,
+            has_outlived_watch,
         } = self;
         let told = (&known.state, &known.message, &known.error, &known.container);
-        let flags = (known.unready, known.activity, known.preempted_by);
-        (state, message, error, container) != told || (*unready, *activity, *preempted_by) != flags
+        let flags = (
+            known.unready,
+            known.activity,
+            known.preempted_by,
+            known.has_outlived_watch,
+        );
+        (state, message, error, container) != told
+            || (*unready, *activity, *preempted_by, *has_outlived_watch) != flags
     }
 
     /// Creates the status of a new task.
@@ -448,6 +468,7 @@ impl TaskStatus {
             activity: Activity::Other,
             preempted_by: None,
             quote: None,
+            has_outlived_watch: None,
         }
     }
 }
@@ -487,6 +508,8 @@ pub struct ContainerStatus {
     pub unstarted_companions: Vec<String>,
     /// The ports on which the task has listened. Absent until the task runs, and in the host's network.
     pub listening: Option<Box<Listening>>,
+    /// Whether the disk of one of the task's volumes takes no writes.
+    pub has_broken_disk: bool,
 }
 
 /// The ports on which a task has listened, apart from those on loopback. It only grows, and stays after the task's end.

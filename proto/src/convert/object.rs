@@ -39,6 +39,7 @@ checked_messages! {
     s: m::Service, w::Service {
         id, meta, owner, spec, spec_version, previous_spec, previous_version, repeated_version, history, update, scaled, job,
         is_asleep, is_stopped, restart_version, stop_timeout, is_health_rule_known, unbudgeted_version, has_added_replicas, shared_ports,
+        opened_ports,
         oldest_revision, named_copies, route_handovers, earlier_authorities, login_moves;
         origin: made, started_at: started_at_ms
     }
@@ -54,6 +55,7 @@ checked_messages! {
         }
     };
 
+    p: m::OpenedPort, w::OpenedPort, in "opened_ports" { revision, port, is_shared };
     v: m::NameVip, w::NameVip, in "name_vips" { name, network, ip };
     a: m::EarlierAuthority, w::EarlierAuthority, in "earlier_authorities" { version, successor };
     l: m::LoginMove, w::LoginMove, in "login_moves" { is_of_route, name, url, earlier_url, earlier_service, earlier_headers, has_failed };
@@ -65,18 +67,19 @@ checked_messages! {
 
     u: m::UpdateStatus, w::UpdateStatus {
         state, message, full_message, failed_slots, total_slots, promoted, timed_out, is_held, waiting, awaited_nodes, verdict, port_warning;
-        started_at: started_at_ms, completed_at: completed_at_ms, last_slot_at: last_slot_at_ms
+        started_at: started_at_ms, completed_at: completed_at_ms, last_slot_at: last_slot_at_ms, node_wait_ended_at: node_wait_ended_at_ms
     };
 
     t: m::Task, w::Task {
         id, meta, service, service_name, service_labels, slot, spec, spec_version, node, desired, status, addresses,
-        host_ports, fence, iteration, granted, volumes, moving, loss, was_lost, must_pass_check, keeps_files, files_from;
+        host_ports, fence, iteration, granted, volumes, moving, loss, was_lost, must_pass_check, keeps_files, files_from, is_watched;
         run_at: run_at_ms, running_at: running_at_ms, unready_at: unready_at_ms, crashed_at: crashed_at_ms, ended_at: ended_at_ms,
-        stop_grace: stop_grace_ns, missing_since: missing_since_ms, stop_ordered_at: stop_ordered_at_ms
+        stop_grace: stop_grace_ns, missing_since: missing_since_ms, stop_ordered_at: stop_ordered_at_ms,
+        watch_asked_at: watch_asked_at_ms
     }
     write { spec_of: String::new() };
 
-    s: m::TaskStatus, w::TaskStatus, in "status" { state, message, error, container, unready; at: at_ms }
+    s: m::TaskStatus, w::TaskStatus, in "status" { state, message, error, container, unready, has_outlived_watch; at: at_ms }
     write {
         activity: w::Activity::from(s.activity).into(),
         message_output: s.quote.as_ref().map(|quote| quote.of_message.clone()).unwrap_or_default(),
@@ -155,7 +158,7 @@ messages! {
     o: m::RevisionOrigin, w::Made { by, cause; at: at_ms };
     t: m::StopTimeout, w::StopTimeout { spec_version; grace: grace_ns };
     s: m::Scaled, w::Scaled { from, to, why; at: at_ms };
-    c: m::ContainerStatus, w::ContainerStatus { id, pid, exit_code, oom_killed, check, has_earlier_files, crashes, crashed_container, failed_companion, broken_companion, ended_companions, unstarted_companions }
+    c: m::ContainerStatus, w::ContainerStatus { id, pid, exit_code, oom_killed, check, has_earlier_files, crashes, crashed_container, failed_companion, broken_companion, ended_companions, unstarted_companions, has_broken_disk }
     write {
         exposed_port: c.exposed_port.map_or(0, u32::from),
         route_ports: c.route_ports.as_ref().map(write_route_ports),

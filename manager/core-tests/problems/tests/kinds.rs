@@ -47,6 +47,7 @@ fn two(service: &mut Service) {
 fn paused(service: &mut Service) {
     service.update = Some(UpdateStatus {
         awaited_nodes: String::new(),
+        node_wait_ended_at: None,
         port_warning: String::new(),
         is_held: false,
         state: UpdateState::Paused,
@@ -939,6 +940,28 @@ fn a_service_works_while_other_members_serve_and_gets_no_advice_to_use_old_data(
             seen.summary.ends_with(words) && seen.command == command,
             "{seen:?}"
         );
+    }
+}
+
+#[test]
+fn a_standby_has_no_closed_port_while_another_task_listens() {
+    for (closed, want) in [(vec![7], None), (vec![7, 8], Some(K::PortClosed))] {
+        let mut watch = Watch::new();
+        provoke(&mut watch, K::PortClosed);
+        watch.task(1, Running, |t| {
+            (t.id, t.slot) = (model::TaskId(8), SlotKey::Replica(2));
+            let listening = t
+                .status
+                .container
+                .get_or_insert_default()
+                .listening
+                .get_or_insert_default();
+            listening.declared.insert(80);
+        });
+        watch.observed.node_facts.entry(H2).or_default().closed_ports =
+            closed.into_iter().map(model::TaskId).collect();
+        watch.after(100);
+        assert_eq!(watch.after(100), Vec::from_iter(want));
     }
 }
 

@@ -22,13 +22,16 @@ use super::restart::{PREPARE_PAUSE, ended_by_itself, wait_after};
 use super::revision::{resumed, roll_back};
 use super::rollout_config::config_of;
 use super::rollout_failures::{
-    canaries, counts_unhealthy, crashed_inside, ended_in_rollout, failed_in_rollout, has_recovered,
-    is_patient, last_error, monitor_now, watched_since,
+    canaries, counts_unhealthy, crashed_inside, ended_in_rollout, failed_in_rollout, failure_window,
+    has_recovered, is_patient, last_error, monitor_now,
 };
 use super::route_handover::keeps_only_task;
 use super::slot_order::{self, is_available};
 use super::stop_budget::StopBudget;
-use super::{SlotTasks, Wake, by_slot, dependencies, make_task, may_have_process, port_wait, recreate};
+use super::watch::watched_since;
+use super::{
+    SlotTasks, Wake, by_slot, dependencies, make_task, may_have_process, port_wait, recreate, watch,
+};
 use crate::state::{Scratch, State};
 
 /// Drives a rollout by one step: counts failed slots, pauses or rolls back if too many failed, replaces the tasks of
@@ -44,7 +47,7 @@ pub(super) fn drive(
 ) {
     resume_if_recovered(scratch, id, now, wake);
     if let Some(service) = scratch.service(id).cloned() {
-        port_wait::note_shared_ports(scratch, &service);
+        port_wait::note_ports(scratch, &service);
         port_wait::warn_if_late(scratch, &service, now);
     }
     let Some(service) = scratch.service(id).cloned() else {
@@ -153,16 +156,11 @@ pub(super) fn drive(
         );
     }
     wake.at_some(budget.changes_at());
-    for p in progress.values() {
-        match p {
-            SlotProgress::Watched(until) => wake.at(*until),
-            SlotProgress::Done(_)
-            | SlotProgress::GivenUp
-            | SlotProgress::Changing
-            | SlotProgress::Old
-            | SlotProgress::Empty
-            | SlotProgress::Vacant
-            | SlotProgress::NoPlace => {}
+    for own in progress.values() {
+        if let SlotProgress::Watched(until) = *own
+            && until > now
+        {
+            wake.at(until);
         }
     }
     let is_over = |p: &SlotProgress| {
@@ -562,10 +560,11 @@ fn progress_of(
         return SlotProgress::Changing;
     }
     let good_at = watched_since(service, config, fresh) + config.monitor_or_default();
+    let is_watched = good_at > now || (of_rollout(service, fresh) && watch::is_open(service, fresh, now));
     // A task from before the rollout needs no check. Rollbacks leave such tasks running. A pause does not end a watch.
     let began = service.update.as_ref().map_or(Timestamp(0), |u| u.started_at);
     if fresh.meta.created_at < began {
-        if of_rollout(service, fresh) && good_at > now {
+        if of_rollout(service, fresh) && is_watched {
             return SlotProgress::Watched(good_at);
         }
         return SlotProgress::Done(Timestamp(0));
@@ -574,7 +573,7 @@ fn progress_of(
     if !port_wait::is_up(state, service, fresh, now) {
         return SlotProgress::Changing;
     }
-    if good_at > now {
+    if is_watched {
         SlotProgress::Watched(good_at)
     } else if of_rollout(service, fresh) {
         SlotProgress::Done(good_at)
@@ -595,10 +594,6 @@ fn hand_over(
     now: Timestamp,
     wake: &mut Wake,
 ) {
-    // A patient rollout expects crashes, so the old task stays for a watch that the service asks for.
-    let stay = config.monitor.filter(|time| {
-        !time.is_zero() && service.spec.is_patient(config) && config.order == UpdateOrder::StartFirst
-    });
     let needs_no_node = recreate::stops_without_successor(scratch, service);
     for tasks in slots.values() {
         let fresh = tasks.iter().rev().find(|t| t.is_live() && service.is_current(t));
@@ -607,12 +602,15 @@ fn hand_over(
         let Some(fresh) = fresh.or_else(done) else {
             continue;
         };
-        let good_at = stay.map(|time| watched_since(service, config, fresh) + time);
-        if let Some(at) = good_at.filter(|at| *at > now && fresh.is_ready()) {
-            wake.at(at);
+        let order = order_of(service, config, tasks);
+        if order == UpdateOrder::StartFirst
+            && fresh.is_ready()
+            && let Some(end) = watch::end_of_overlap(service, config, fresh)
+            && (end > now || (fresh.watch_asked_at.is_some() && watch::is_open(service, fresh, now)))
+        {
+            wake.at_some(Some(end).filter(|end| *end > now));
             continue;
         }
-        let order = order_of(service, config, tasks);
         let enough = match order {
             UpdateOrder::StopFirst => {
                 fresh.status.state >= TaskState::Ready || (needs_no_node && fresh.lacks_node())
@@ -718,7 +716,7 @@ fn begin(
     // A canary needs a node.
     serving.extend(idle.extract_if(.., |slot| canaries.is_some() && has_no_place(&slots[slot])));
     let mut waiting = [idle, serving].concat();
-    // The slot of a global service cannot change while its node takes no tasks, and would hold up the others.
+    // The slot of a global service cannot change while its node is away, and would hold up the others. A paused node comes last too.
     waiting.sort_by_cached_key(|slot| slots[slot].iter().any(|t| node::keeps(scratch, t)));
     let mut is_held = |state: &State, tasks: &SlotTasks| {
         order_of(service, config, tasks) == UpdateOrder::StopFirst
@@ -745,8 +743,16 @@ fn begin(
         .map(|u| u.failed_slots.clone())
         .unwrap_or_default();
     let pace = pace(&progress, config, !failed.is_empty());
-    if pace.not_before > now {
-        wake.at(pace.not_before);
+    // Tasks from before a pause belong to no group, but their delay goes on.
+    let began = service.update.as_ref().map_or(Timestamp(0), |u| u.started_at);
+    let not_before = (slots.values().flatten())
+        .filter(|t| {
+            !config.delay.is_zero() && of_rollout(service, t) && t.is_running() && t.meta.created_at < began
+        })
+        .map(|t| watched_since(service, config, t) + failure_window(config))
+        .fold(pace.not_before, Timestamp::max);
+    if not_before > now {
+        wake.at(not_before);
         return;
     }
     let most = canaries.map_or(usize::MAX, |most| most.saturating_sub(begun));
@@ -840,10 +846,7 @@ fn complete(scratch: &mut Scratch, service: &Service, status: &UpdateStatus, war
     // If the rollout gave up on a new task, the old task continues.
     drop_prepared(scratch, service);
     scratch.edit_service(service.id, |s| {
-        // A later rollback returns to the version that has listened on them. `--ignore-budget` says that they prove nothing.
-        if state == UpdateState::RollbackCompleted || service.ignores_budget() {
-            s.shared_ports.clear();
-        }
+        s.shared_ports.clear();
         if let Some(u) = &mut s.update {
             u.state = state;
             u.set_message(message);
