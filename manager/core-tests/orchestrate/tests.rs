@@ -1314,7 +1314,7 @@ fn subnets_can_be_added_to_a_network_and_nothing_else_changes() {
     assert_eq!(sim.state.check(), Ok(()));
 }
 
-pub(super) fn port(published: u16, mode: PublishMode) -> PortSpec {
+pub(crate) fn port(published: u16, mode: PublishMode) -> PortSpec {
     PortSpec {
         name: String::new(),
         protocol: Default::default(),

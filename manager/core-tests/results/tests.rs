@@ -10,11 +10,11 @@ use manager_core::{Admitted, Refusal, deploys};
 use model::access::{Rights, Role};
 use model::object::{DeployRecord, DeployResult, NodeState};
 use model::spec::{
-    Concurrency, Dependency, DependencyCondition, FailureAction, PortSpec, RestartCondition, Schedule,
+    Concurrency, Dependency, DependencyCondition, FailureAction, PublishMode, RestartCondition, Schedule,
     ServiceMode, ServiceSpec, StackSpec,
 };
 
-use crate::orchestrate::tests::{Sim, spec};
+use crate::orchestrate::tests::{Sim, port, spec};
 
 fn ask(sim: &Sim, change: &AwaitedChange) -> Report {
     report(
@@ -285,11 +285,7 @@ fn a_scaling_waits_for_a_silent_node_that_sends_clients_for_two_minutes_at_most(
     let mut sim = Sim::new(2);
     let mut web = spec("one", 2);
     web.task.placement.constraints = vec!["node.hostname==n1".into()];
-    web.ports = vec![PortSpec {
-        target: 80,
-        published: 8080,
-        ..PortSpec::default()
-    }];
+    web.endpoint.ports = vec![port(8080, PublishMode::Ingress)];
     sim.create(web);
     sim.node_seen(2, NodeState::Disconnected);
     let own = scale(&mut sim, "web", 1);
