@@ -105,6 +105,7 @@ mod notify {
 }
 
 mod orchestrate {
+    mod attempts_tests;
     mod dependencies_tests;
     mod job_tests;
     mod life_tests;

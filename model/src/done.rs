@@ -12,6 +12,15 @@ impl Task {
     pub fn is_done(&self) -> bool {
         self.status.state == TaskState::Complete && self.spec.restart.condition != RestartCondition::Any
     }
+
+    /// Whether the program may be running, and can be done by its end. A prepared task counts as soon as it may start, because the
+    /// report of its start comes later. A task that is lost with its node does not count.
+    pub fn is_at_work(&self) -> bool {
+        self.fills_slot()
+            && self.desired == DesiredState::Running
+            && self.status.state >= TaskState::Ready
+            && self.spec.restart.condition != RestartCondition::Any
+    }
 }
 
 impl Service {
@@ -56,7 +65,10 @@ impl Service {
             let live = tasks.iter().filter(|t| t.desired.is_live());
             count(live.chain(&done).map(|t| t.slot).collect::<BTreeSet<_>>().len())
         };
-        (!done.is_empty()).then_some((count(done.len()).min(all), all))
+        // After a scaling down, a surplus slot must not stand in for one that still works, and is awaited itself.
+        let working = BTreeSet::from_iter(tasks.iter().filter(|t| t.is_at_work()).map(|t| t.slot));
+        let most = all.saturating_sub(count(working.len()));
+        (!done.is_empty()).then_some((count(done.len()).min(most), all))
     }
 }
 
@@ -83,7 +95,14 @@ mod tests {
             Tasks<'a>,
             Option<(u32, u32)>,
         );
-        let rows: [Row<'_>; 7] = [
+        let rows: [Row<'_>; 8] = [
+            (
+                "a surplus slot still works",
+                &two,
+                Never,
+                &[(1, Complete, true), (2, Complete, true), (3, Running, true)],
+                Some((1, 2)),
+            ),
             (
                 "one of two",
                 &two,
@@ -132,9 +151,10 @@ mod tests {
                     ..Task::default()
                 };
                 (task.meta.created_at, task.status.state) = (Timestamp(age), *state);
-                if state.is_terminal() {
-                    task.desired = DesiredState::Shutdown;
-                }
+                task.desired = match state.is_terminal() {
+                    true => DesiredState::Shutdown,
+                    false => DesiredState::Running,
+                };
                 task.spec = Arc::new(spec.task.clone());
                 if !is_current {
                     (task.spec_version, Arc::make_mut(&mut task.spec).force_update) = (0, 9);

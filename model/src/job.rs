@@ -62,7 +62,7 @@ pub enum RunState {
     Completed,
     /// At least one slot of the run failed and gets no more restarts.
     Failed,
-    /// The run was ended early: by a newer run, by a stop of the job, or by scaling a scheduled job to 0.
+    /// The run was ended early: by a newer run, by a stop or restart of the job, or by scaling it to 0.
     Replaced,
 }
 
@@ -96,6 +96,12 @@ impl JobStatus {
             Concurrency::Replace => self.replace(now, |_| true, completed),
             Concurrency::Forbid | Concurrency::Allow => {}
         }
+        self.add_run(spec, due_at, now);
+        true
+    }
+
+    /// Starts a run, whatever other runs are active.
+    pub fn add_run(&mut self, spec: &ServiceSpec, due_at: Option<Timestamp>, now: Timestamp) {
         self.iteration += 1;
         self.runs.push(JobRun {
             iteration: self.iteration,
@@ -104,7 +110,6 @@ impl JobStatus {
             ..JobRun::default()
         });
         self.forget(spec);
-        true
     }
 
     /// Ends the active runs for which `which` returns true, because a newer run replaces them. `completed` returns the
@@ -195,13 +200,20 @@ impl JobStatus {
         self.runs.iter().filter(|r| r.ended_at.is_none())
     }
 
-    /// Numbers of the runs that may get new tasks. These are the active runs. For a job without a schedule, the newest
-    /// run counts even if it has ended, because scaling up continues it.
+    /// Numbers of the runs that may get new tasks. With a schedule, these are the active runs. Without one, only the newest
+    /// run counts, even if it has ended, because scaling up continues it.
     pub fn open(&self, spec: &ServiceSpec) -> Vec<u64> {
-        let newest = self.runs.last().filter(|_| spec.schedule.is_none());
-        let mut open: Vec<u64> = self.active().chain(newest).map(|r| r.iteration).collect();
-        open.dedup();
-        open
+        match spec.schedule {
+            Some(_) => self.active().map(|r| r.iteration).collect(),
+            None => Vec::from_iter(self.runs.last().map(|r| r.iteration)),
+        }
+    }
+
+    /// Numbers of the active runs that get no new tasks, because a change of the job has begun another run. Each stays active until its
+    /// running attempts have ended.
+    pub fn superseded(&self, spec: &ServiceSpec) -> Vec<u64> {
+        let is_earlier = |run: &u64| spec.schedule.is_none() && *run != self.iteration;
+        self.active().map(|r| r.iteration).filter(is_earlier).collect()
     }
 }
 

@@ -14,9 +14,9 @@ use crate::words::one_line;
 /// Maximum length of the reason in characters. `inspect` shows the whole text.
 const REASON_MAX: usize = 120;
 
-/// Returns the first line of the reason why a live task is not ready, or the services that it waits for.
+/// Returns the first line of the reason why a live task is not ready, or what it or its successor waits for.
 pub fn not_ready(t: &Task) -> Option<String> {
-    let waits_for_services = t.desired == DesiredState::Ready && t.status.activity == Activity::Waiting;
+    let waits_for_services = t.desired.is_live() && t.status.activity == Activity::Waiting;
     let is_starting = t.status.state == TaskState::Starting && t.status.activity == Activity::NotReady;
     let is_unready = waits_for_services || t.status.unready || is_starting || t.broken_companion().is_some();
     let line = t.status.message.lines().next().unwrap_or_default();

@@ -77,6 +77,10 @@ fn run(sim: &mut Sim, seconds: u64) -> usize {
     most
 }
 
+fn drain_at_once(node: &mut model::object::NodeSpec) {
+    (node.availability, node.drain) = (Availability::Drain, Some(model::object::Drain::default()));
+}
+
 fn ended(sim: &Sim, state: TaskState) -> usize {
     let tasks = sim.tasks("web").into_iter();
     tasks.filter(|t| t.status.state == state).count()
@@ -132,12 +136,13 @@ fn a_job_completes_all_slots_with_limited_parallelism_and_scaling_adds_only_new_
 }
 
 #[test]
-fn a_change_of_the_task_spec_replaces_the_active_run() {
+fn a_change_of_the_task_spec_replaces_the_active_run_after_its_attempts() {
     let mut sim = Sim::new(2);
-    create(&mut sim, job("a", 4, 2));
-    run(&mut sim, 5);
+    create(&mut sim, job("late", 4, 2));
+    run(&mut sim, 3);
     assert_eq!((processes(&sim, 1), last(&sim).state), (2, RunState::Active));
     sim.update(|s| s.task.container.image = "exit".into());
+    assert_eq!((run(&mut sim, 3), processes(&sim, 1)), (0, 2));
     assert!(run(&mut sim, 20) <= 2);
     assert_eq!(
         (processes(&sim, 1), last(&sim).completed, last(&sim).iteration),
@@ -210,8 +215,9 @@ fn a_drained_node_hands_its_slots_over_and_counts_no_attempt() {
     spec.task.restart.max_attempts = 1;
     create(&mut sim, spec);
     run(&mut sim, 5);
-    sim.node_spec(1, |n| n.availability = Availability::Drain);
+    sim.node_spec(1, drain_at_once);
     assert!(run(&mut sim, 5) <= 2);
+    assert_eq!(ended(&sim, TaskState::Shutdown), 1);
     assert_eq!((processes(&sim, 1), last(&sim).state), (2, RunState::Active));
 }
 
@@ -657,6 +663,13 @@ fn a_job_keeps_its_promises_under_random_requests() {
             s.task.force_update += 1;
             s.schedule = None;
         });
+        // An attempt that never ends needs its way out.
+        sim.admit(admit::switch_services(
+            &sim.state,
+            &["web".to_owned()],
+            admit::Switch::Restart,
+            sim.now,
+        ));
         run(&mut sim, 60);
         let state = last(&sim).state;
         assert_eq!(state, RunState::Completed, "seed {seed}: {:?}", status(&sim).runs);
@@ -685,7 +698,7 @@ fn a_global_job_is_complete_only_after_it_ran_on_all_nodes() {
     create(&mut lost, spec);
     run(&mut lost, 5);
     for node in [1, 2] {
-        lost.node_spec(node, |n| n.availability = Availability::Drain);
+        lost.node_spec(node, drain_at_once);
     }
     run(&mut lost, 10);
     assert_eq!((last(&lost).state, last(&lost).failed), (RunState::Failed, 2));

@@ -7,12 +7,14 @@ use std::sync::Arc;
 
 use model::ids::IdSource;
 use model::object::{Key, NodeState, Object, Service, Task};
+use model::spec::{RestartCondition, TaskSpec};
 use model::task_state::DesiredState;
 use model::{NodeId, ServiceId, TaskId, Timestamp};
 
 use crate::allocate;
 use crate::assignments;
 use crate::network::confirmations::Confirmations;
+use crate::network::routes::service_named;
 use crate::nodes::node_health::UnregisteredNodes;
 use crate::orchestrate::{self, NodeWait};
 use crate::schedule;
@@ -28,6 +30,8 @@ pub struct Dirty {
     nodes: BTreeSet<NodeId>,
     /// Names of changed services. Other services that depend on them may be waiting for the change.
     waited_for: BTreeSet<String>,
+    /// Names of services that an ended attempt or a dropped dependency has needed. Their rollouts and drains may have waited for that.
+    released: BTreeSet<String>,
     /// Whether tasks ended for which removed services may have waited.
     freed: bool,
     /// Whether resources or addresses may have become free. Then tasks without a node or an address are tried again.
@@ -83,6 +87,11 @@ impl Dirty {
                             self.waited_for.insert(service.spec.name.clone());
                             self.services.extend(service.earlier_services());
                         }
+                    }
+                    if let Some(Object::Service(was)) = &change.before
+                        && !matches!(&change.after, Some(Object::Service(is)) if is.spec.task.depends_on == was.spec.task.depends_on)
+                    {
+                        self.release(&was.spec.task);
                     }
                     self.room |= released_address(change.before.as_ref(), change.after.as_ref())
                         || affinity_changed(change.before.as_ref(), change.after.as_ref());
@@ -146,6 +155,14 @@ impl Dirty {
         }
         let goes = either.desired == DesiredState::Remove || after.is_none();
         self.freed |= goes && !either.spec.depends_on.is_empty();
+        if !either.is_live() && either.spec.restart.condition != RestartCondition::Any {
+            self.release(&either.spec);
+        }
+    }
+
+    fn release(&mut self, spec: &TaskSpec) {
+        self.released
+            .extend(spec.depends_on.iter().map(|on| on.service.clone()));
     }
 
     /// Records that resources may have become free, for example because a node registered (see [`UnregisteredNodes`]).
@@ -424,6 +441,20 @@ fn check_nodes(scratch: &mut Scratch, dirty: &Dirty) -> BTreeSet<ServiceId> {
     };
     if state.has_dependents() {
         services.extend(dirty.waited_for.iter().flat_map(|name| state.dependents(name)));
+    }
+    // A job that is awaited no more holds its own dependencies no more.
+    for service in dirty
+        .released
+        .iter()
+        .filter_map(|name| service_named(state, name))
+    {
+        let needed = service
+            .spec
+            .task
+            .depends_on
+            .iter()
+            .filter_map(|on| service_named(state, &on.service));
+        services.extend(needed.chain([service]).map(|s| s.id));
     }
     // A lost node may also end tasks on which removed services waited.
     if dirty.freed || (!nodes.is_empty() && state.has_dependents()) {

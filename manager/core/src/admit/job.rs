@@ -5,7 +5,7 @@ use std::sync::Arc;
 use model::Timestamp;
 use model::job::{JobStatus, RunState};
 use model::object::{Endpoint, Key, Service};
-use model::spec::{Concurrency, RUNS_ACTIVE_MAX, Reading, ServiceSpec, StackSpec};
+use model::spec::{Concurrency, RUNS_ACTIVE_MAX, RUNS_LABEL, Reading, ServiceMode, ServiceSpec, StackSpec};
 
 use super::{Admitted, Refusal, RefusalKind};
 use crate::network::routes::service_named;
@@ -56,8 +56,8 @@ pub(super) fn retried(state: &State, stack: &StackSpec) -> Vec<String> {
 
 /// Replaces the spec of a job.
 ///
-/// Without a schedule, a change of the task spec starts a new run, which replaces the active one. With a schedule, the
-/// next run uses the new spec. Other changes, such as scaling and labels, start no run (trap D15).
+/// Without a schedule, a change of the task spec starts a new run, which waits for the running attempts of the active one.
+/// With a schedule, the next run uses the new spec. Other changes, such as scaling and labels, start no run (trap D15).
 pub(super) fn change(
     scratch: &mut Scratch,
     service: &Service,
@@ -82,9 +82,17 @@ pub(super) fn change(
         .filter(|r| open.contains(&r.iteration) && r.state != RunState::Completed);
     let stale =
         service.spec.schedule.is_some() && unfinished.any(|r| job::is_older(scratch, service, r.iteration));
+    let done = |run| job::completed(scratch, service.id, run);
+    // A request for a stack skips hooks and labelled jobs by giving them 0 replicas. That is no scaling.
+    let may_skip = scratch.occasion.cause.is_some()
+        && (scratch.is_hook(service) || spec.labels.contains_key(RUNS_LABEL));
+    let is_off = matches!(spec.mode, ServiceMode::ReplicatedJob { completions: 0, .. });
+    if is_off && spec.mode != service.spec.mode && (spec.schedule.is_some() || !may_skip) {
+        status.replace(now, |_| true, done);
+    }
     if spec.schedule.is_none() && (other || never || stale) {
-        let done = |run| job::completed(scratch, service.id, run);
-        status.begin(&spec, Concurrency::Replace, None, now, done);
+        status.replace(now, |run| !job::has_attempt(scratch, service.id, run), done);
+        status.add_run(&spec, None, now);
     }
     status.forget(&spec);
     scratch.edit_service(service.id, |s| {

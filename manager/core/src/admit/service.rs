@@ -20,7 +20,6 @@ use crate::allocate;
 use crate::network::routes::authorities;
 use crate::orchestrate::{holds_slot, only_restarts, revision, route_ports};
 use crate::stacks::way_back::common_place;
-use crate::state::migrations::interrupted_migrations;
 use crate::state::volumes::{host_name, node_argument};
 use crate::state::{Kind, Scratch, State};
 use crate::volumes::admission::{mounts, protection};
@@ -276,9 +275,6 @@ pub fn update_service(
     route::check(state, &scratch, &[id], &mut warnings)?;
     super::manual_guards::record(state, &mut scratch, id);
     let admitted = Admitted::new(scratch, vec![Key::Service(id)]);
-    if !reconnects {
-        warnings.extend(interrupted_migrations(state, &admitted.txn));
-    }
     Ok(Admitted { warnings, ..admitted })
 }
 
@@ -504,6 +500,9 @@ pub fn scale_services(state: &State, scales: &[(String, u32)]) -> Result<Admitte
             s.repeated_version = 0;
             (s.is_asleep, s.has_added_replicas) = (false, false);
         });
+        if *replicas == 0 && service.spec.mode.is_job() {
+            crate::orchestrate::job::end_attempts(&mut scratch, service, state.time());
+        }
         if let Some(scaled) = scratch.service(id).filter(|_| *replicas > 1) {
             mounts::warn(&scratch, &scaled.spec, &mut warnings);
         }

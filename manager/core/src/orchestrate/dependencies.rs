@@ -16,10 +16,12 @@ use model::spec::{
 };
 use model::task_state::{DesiredState, TaskState};
 
-use super::kept_files::{has_same_container, only_restarts};
+use super::kept_files::{self, has_same_container, only_restarts};
 use super::restart::{Restart, ended_by_itself, restart_after};
 use super::{begun, by_slot, may_have_process, node};
-use crate::state::migrations::is_repeated_by_rollback;
+use crate::state::migrations::{
+    self, has_outdated_attempt, is_repeated_by_rollback, served_job, wait_for_attempt,
+};
 use crate::state::{Kind, Scratch, State};
 
 /// Whether a task with this spec must wait for a dependency: no other task of its service runs, and a dependency is not
@@ -28,6 +30,9 @@ use crate::state::{Kind, Scratch, State};
 /// A run of a job also waits for the rollouts of its dependencies, because a job has no rollout of its own that would
 /// wait.
 pub(super) fn task_is_blocked(scratch: &mut Scratch, id: ServiceId, spec: &TaskSpec) -> bool {
+    if next_attempt_waits(scratch, id, spec).is_some() {
+        return true;
+    }
     if spec.depends_on.is_empty() {
         return false;
     }
@@ -36,6 +41,33 @@ pub(super) fn task_is_blocked(scratch: &mut Scratch, id: ServiceId, spec: &TaskS
         None => check_start(scratch, id, spec),
     };
     is_blocked(scratch, why)
+}
+
+/// Why a job begins no attempt, even beside its other tasks: an outdated attempt still runs, or the job is awaited and a dependency
+/// has an active rollout, which further attempts would hold for ever.
+fn next_attempt_waits(state: &State, id: ServiceId, spec: &TaskSpec) -> Option<String> {
+    let job = state.service(id).filter(|s| migrations::is_job(state, s))?;
+    if has_outdated_attempt(state, job) {
+        return Some(wait_for_attempt(state, job));
+    }
+    let why = check_not_changing(state, spec, is_rolling).err();
+    why.filter(|_| migrations::is_awaited(state, &job.spec.name))
+}
+
+/// Why the active rollout of a service changes no further slot: it waits for an attempt of its own, or of a job that needs it.
+fn rollout_waits_for_attempt(state: &State, service: &Service) -> Option<String> {
+    if !is_rolling(service) {
+        return None;
+    }
+    if has_outdated_attempt(state, service) {
+        return Some(wait_for_attempt(state, service));
+    }
+    let job = served_job(state, service).filter(|_| !service.ignores_budget())?;
+    Some(format!(
+        "{}, and `rswarm service resume --ignore-budget {}` goes on without waiting",
+        wait_for_attempt(state, job),
+        service.spec.name
+    ))
 }
 
 /// Checks whether a task with this spec may start. Returns the objects that prove it.
@@ -68,11 +100,14 @@ fn check_start(state: &State, id: ServiceId, spec: &TaskSpec) -> Result<Vec<Key>
             && (other.started_at >= started_at || is_unhealthy(state, other))
     };
     let has_run = state.service(id).is_some_and(|s| has_run(state, s, spec));
-    let serves_jobs = state.service(id).is_some_and(|s| serves_upgrade_job(state, s));
+    // Had its last task not crashed, the service would run beside the job anyway.
+    let last = kept_files::holder(state.tasks_of_service(id));
+    let has_crashed = started_at.is_none() && last.is_some_and(|t| t.spec.runs_like(spec));
+    let passes_jobs = has_crashed || state.service(id).is_some_and(|s| serves_upgrade_job(state, s));
     let is_awaited = |dependency: &&Dependency| {
-        let is_served = serves_jobs && dependency.condition == DependencyCondition::Completed;
+        let is_passed = passes_jobs && dependency.condition == DependencyCondition::Completed;
         let is_binding = || named(state, &dependency.service).is_some_and(binds_command);
-        !has_run || (!is_served && (is_on_its_way(state, dependency) || is_binding()))
+        !has_run || (!is_passed && (is_on_its_way(state, dependency) || is_binding()))
     };
     check_all(state, spec.depends_on.iter().filter(is_awaited))
 }
@@ -187,13 +222,17 @@ fn is_on_its_way(state: &State, dependency: &Dependency) -> bool {
 }
 
 /// Whether a rollout must not change slots yet, because a dependency of the new spec is being changed or is not
-/// satisfied. A rollout that has begun continues, and a rollback does not wait as long as a task of the service runs.
+/// satisfied. A rollout that has begun continues, and a rollback does not wait as long as a task of the service runs. Both
+/// wait for the attempts of jobs.
 pub(super) fn rollout_is_blocked(
     scratch: &mut Scratch,
     service: &Service,
     status: &UpdateStatus,
     begun: usize,
 ) -> bool {
+    if rollout_waits_for_attempt(scratch, service).is_some() {
+        return true;
+    }
     let spec = &service.spec.task;
     if status.state == UpdateState::Updating && begun == 0 {
         let why = check_rollout(scratch, service);
@@ -248,18 +287,30 @@ fn leaving_dependents(state: &State, name: &str) -> Vec<ServiceId> {
     .collect()
 }
 
-/// The reason why a prepared task does not run yet; `None` if the task runs, or waits for something else than a
-/// dependency.
+/// The reason why a prepared task does not run yet, or why a rollout leaves a ready one alone; `None` if neither waits for a
+/// dependency or an attempt.
 pub fn task_waits(state: &State, task: &Task) -> Option<String> {
-    let waits = task.desired == DesiredState::Ready && task.is_live() && !task.spec.depends_on.is_empty();
-    if !waits || running(state, task.service).is_some() {
+    if task.is_live() && task.is_ready() {
+        let service = state.service(task.service).filter(|s| !s.is_current(task))?;
+        return rollout_waits_for_attempt(state, service).map(|why| format!("its successor {why}"));
+    }
+    if task.desired != DesiredState::Ready || !task.is_live() {
+        return None;
+    }
+    if let Some(why) = next_attempt_waits(state, task.service, &task.spec) {
+        return Some(why);
+    }
+    if task.spec.depends_on.is_empty() || running(state, task.service).is_some() {
         return None;
     }
     check_start(state, task.service, &task.spec).err()
 }
 
-/// The reason why a rollout has not begun yet; `None` if it has begun, or if the service has no rollout.
+/// The reason why a rollout waits for an attempt, or has not begun yet; `None` if it goes on, or if the service has no rollout.
 pub fn rollout_waits(state: &State, service: &Service) -> Option<String> {
+    if let Some(why) = rollout_waits_for_attempt(state, service) {
+        return Some(why);
+    }
     let status = service.update.as_ref()?;
     let begun = || begun::begun(service, &by_slot(state, service.id)) > 0;
     let may_wait = status.state == UpdateState::Updating && !service.spec.task.depends_on.is_empty();
@@ -396,7 +447,12 @@ fn check(state: &State, dependency: &Dependency) -> Result<Vec<Key>, String> {
         DependencyCondition::Completed => {
             let newest = service.newest_tasks(state.tasks_of_service(service.id).map(|t| &**t));
             let done: BTreeSet<_> = newest.iter().filter(|t| t.is_done()).map(|t| t.id).collect();
-            in_each_slot(state, service, "completed", |t| done.contains(&t.id))
+            in_each_slot(state, service, "completed", |t| done.contains(&t.id)).and_then(|keys| {
+                match migrations::running_attempts(state, service).next() {
+                    Some(surplus) => Err(format!("{} still runs", surplus.name())),
+                    None => Ok(keys),
+                }
+            })
         }
     };
     let by = by.map_err(|why| {

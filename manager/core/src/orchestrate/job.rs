@@ -1,7 +1,8 @@
 //! Jobs: starts a run when the schedule or a change of the job requires it, fills the slots of each run with tasks, and
 //! records how each run ends.
 //!
-//! A slot of a run gets one task after another until one of them completes. All information comes from the tasks and
+//! A slot of a run gets one task after another until one of them completes. A task at work goes on while its run is active, so
+//! a command that must stop it ends the run. All information comes from the tasks and
 //! the service, so a new leader continues where the old one stopped.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,6 +20,7 @@ use super::{
     Restart, SlotTasks, Wake, by_slot, dependencies, lost, make_task, may_have_process, node, restart_after,
     retire_ended, start_prepared,
 };
+use crate::state::migrations::{is_job_in_rollout, running_attempts};
 use crate::state::{Scratch, State};
 
 /// Time for which a client can still read the output and the exit code of a job that is removed after its end.
@@ -73,11 +75,45 @@ pub(crate) fn next_of(
 
 /// The number of slots of a run that have completed.
 pub(crate) fn completed(state: &State, id: ServiceId, run: u64) -> u32 {
-    let done = state
-        .tasks_of_service(id)
-        .filter(|t| t.iteration == run && t.status.state == TaskState::Complete);
+    let done = state.tasks_of_service(id).filter(|t| {
+        t.iteration == run && t.status.state == TaskState::Complete && t.desired != DesiredState::Remove
+    });
     let slots: BTreeSet<SlotKey> = done.map(|t| t.slot).collect();
     u32::try_from(slots.len()).unwrap_or(u32::MAX)
+}
+
+/// Whether a task of a run is at work.
+pub(crate) fn has_attempt(state: &State, id: ServiceId, run: u64) -> bool {
+    state
+        .tasks_of_service(id)
+        .any(|t| t.iteration == run && t.is_at_work())
+}
+
+/// Ends the running attempts of a job, because a user has asked for that. Its active runs count as replaced.
+pub(crate) fn end_attempts(scratch: &mut Scratch, service: &Service, now: Timestamp) {
+    if let Some(mut job) = service.job.clone() {
+        job.replace(now, |_| true, |run| completed(scratch, service.id, run));
+        return scratch.edit_service(service.id, |s| s.job = Some(job));
+    }
+    for id in Vec::from_iter(running_attempts(scratch, service).map(|t| t.id)) {
+        scratch.edit_task(id, |t| {
+            (t.desired, t.keeps_files) = (DesiredState::Shutdown, true)
+        });
+    }
+}
+
+/// Ends the tasks of an earlier spec that have not begun their attempt, in a job without a job mode.
+pub(super) fn drop_outdated(scratch: &mut Scratch, service: &Service) {
+    if !is_job_in_rollout(scratch, service) {
+        return;
+    }
+    let tasks = scratch.tasks_of_service(service.id);
+    let idle = tasks.filter(|t| t.is_live() && !service.is_current(t) && !t.is_at_work());
+    for id in Vec::from_iter(idle.map(|t| t.id)) {
+        if scratch.has_room(service.id) {
+            scratch.edit_task(id, |t| t.desired = DesiredState::Shutdown);
+        }
+    }
 }
 
 /// The rule for a run of a job that must start while another run is active.
@@ -128,6 +164,7 @@ pub(super) fn drive(
     wake: &mut Wake,
 ) {
     fire(scratch, id, now, wake);
+    end_superseded(scratch, id, now, wake);
     let Some(service) = scratch.service(id).cloned() else {
         return;
     };
@@ -198,6 +235,29 @@ fn fire(scratch: &mut Scratch, id: ServiceId, now: Timestamp, wake: &mut Wake) {
     }
 }
 
+/// Ends each superseded run when its last attempt has ended, or at its time limit.
+fn end_superseded(scratch: &mut Scratch, id: ServiceId, now: Timestamp, wake: &mut Wake) {
+    let Some(service) = scratch.service(id).cloned() else {
+        return;
+    };
+    let Some(mut job) = service.job.clone() else {
+        return;
+    };
+    for run in job.superseded(&service.spec) {
+        let deadline = RunSlots::of(scratch, &service, run).deadline();
+        if has_attempt(scratch, id, run) && deadline.is_none_or(|at| at > now) {
+            wake.at_some(deadline);
+            continue;
+        }
+        let (done, all) = (completed(scratch, id, run), wanted(scratch, &service).len());
+        job.replace(now, |other| other == run, |_| done);
+        let whole = (job.runs.iter_mut()).find(|r| r.iteration == run && done as usize >= all.max(1));
+        whole.into_iter().for_each(|r| r.state = RunState::Completed);
+        job.forget(&service.spec);
+        scratch.edit_service(id, |s| s.job = Some(job.clone()));
+    }
+}
+
 /// The slots that each run of the job should have now.
 fn wanted(state: &State, service: &Service) -> BTreeSet<SlotKey> {
     match service.spec.mode {
@@ -210,12 +270,22 @@ fn wanted(state: &State, service: &Service) -> BTreeSet<SlotKey> {
     }
 }
 
-/// Ends the tasks of ended runs and of unwanted slots. For a replicated job, the history of unwanted slots is deleted,
-/// too.
+/// Ends the tasks of runs that are not open and of unwanted slots, except the running attempts of active runs. For a replicated job,
+/// the history of unwanted slots is deleted, too.
 fn close(scratch: &mut Scratch, service: &Service, open: &[u64], wanted: &BTreeSet<SlotKey>) {
     let global = service.spec.mode.is_global();
+    let active = Vec::from_iter(
+        service
+            .job
+            .iter()
+            .flat_map(JobStatus::active)
+            .map(|r| r.iteration),
+    );
     for (slot, tasks) in by_slot(scratch, service.id) {
-        for task in &tasks {
+        for task in tasks
+            .iter()
+            .filter(|t| !(t.is_at_work() && active.contains(&t.iteration)))
+        {
             let stays = wanted.contains(&slot) || (global && node::keeps(scratch, task));
             let want = if !stays && !global {
                 DesiredState::Remove
@@ -271,16 +341,12 @@ impl<'a> RunSlots<'a> {
         }
     }
 
-    /// The end of `run_timeout`. The wait for dependencies does not count.
+    /// The end of `run_timeout`. The waits for dependencies and for a superseded run do not count.
     fn deadline(&self) -> Option<Timestamp> {
-        let limit = Some(self.service.spec.slots.run_timeout).filter(|limit| !limit.is_zero())?;
-        let run = self
-            .service
-            .job
-            .as_ref()?
-            .runs
-            .iter()
-            .find(|r| r.iteration == self.run)?;
+        let spec = &self.service.spec;
+        let limit = Some(spec.slots.run_timeout).filter(|limit| !limit.is_zero())?;
+        let runs = &self.service.job.as_ref()?.runs;
+        let run = runs.iter().find(|r| r.iteration == self.run)?;
         if run.failed > 0 {
             // The run stays late while its tasks stop, and when they leave the history.
             return Some(Timestamp(0));
@@ -296,7 +362,11 @@ impl<'a> RunSlots<'a> {
                 was_started.then_some(t.run_at.max(t.meta.created_at))
             }
         };
-        Some(self.tasks.values().flatten().filter_map(began).min()? + limit)
+        let first = self.tasks.values().flatten().filter_map(began).min()?;
+        let mut earlier = runs
+            .iter()
+            .filter(|r| spec.schedule.is_none() && r.iteration < self.run);
+        Some(earlier.try_fold(first, |since, r| Some(since.max(r.ended_at?)))? + limit)
     }
 
     /// Creates tasks for the empty slots of the run. The run never has more parallel tasks than the job allows.
@@ -386,7 +456,7 @@ fn of_run(scratch: &Scratch, id: ServiceId, run: u64) -> BTreeMap<SlotKey, SlotT
     slots
 }
 
-/// Slots in which an old task may still have a process: a task that should be removed, or a task of an ended run.
+/// Slots in which an old task may still have a process: a task that should be removed, or one of a run that is not open.
 /// Parallel runs do not affect each other.
 fn leaving(scratch: &Scratch, service: &Service, run: u64) -> BTreeSet<SlotKey> {
     let open = (service.job.as_ref()).map_or_else(Vec::new, |job| job.open(&service.spec));
@@ -422,6 +492,7 @@ fn settle(
         over &= for_good;
     }
     over &= !slots.values().flatten().any(|t| is_awaited(t));
+    over &= (service.job.iter()).all(|job| job.superseded(&service.spec).is_empty());
     // A node that was lost or drained before its task completed counts as failed. A run for which no node fits at all
     // stays active.
     if service.spec.mode.is_global() {
@@ -433,12 +504,16 @@ fn settle(
     }
     let done = completed(scratch, service.id, run);
     let found = (service.job.as_ref()).and_then(|job| job.runs.iter().find(|r| r.iteration == run));
-    let Some(mut result) = found.cloned() else { return };
+    // A run that a scaling to 0 has ended stays so until it has slots again.
+    let Some(mut result) = found
+        .filter(|r| r.state != RunState::Replaced || !wanted.is_empty())
+        .cloned()
+    else {
+        return;
+    };
     if over {
         result.ended_at = result.ended_at.or(Some(now));
-        result.state = if service.spec.is_scheduled_without_replicas() {
-            RunState::Replaced
-        } else if failed == 0 {
+        result.state = if failed == 0 {
             RunState::Completed
         } else {
             RunState::Failed

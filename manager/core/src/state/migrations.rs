@@ -1,17 +1,12 @@
-//! What deploys and rollbacks mean for the services that run once.
+//! Tells which services are jobs, which of their attempts a change must wait for, and what a rollback means for them.
 
-use std::collections::BTreeSet;
-use std::time::Duration;
+use std::sync::Arc;
 
-use model::Timestamp;
 use model::object::{DeployResult, Key, Object, RevisionKind, Service, Stack, Task};
-use model::task_state::TaskState;
+use model::spec::RestartCondition;
+use model::task_state::DesiredState;
 
 use super::{State, stack_of_service};
-use crate::txn::{Action, Txn};
-
-/// Covers late reports, and failures that take no measurable time.
-const RETRY_MARGIN: Duration = Duration::from_secs(5);
 
 fn dependents<'a>(state: &'a State, name: &str) -> Vec<&'a Service> {
     let ids = state.dependents(name).into_iter();
@@ -36,85 +31,77 @@ pub(crate) fn is_awaited(state: &State, name: &str) -> bool {
         .any(|other| other.spec.awaits(name))
 }
 
-/// Whether a service that runs once is at work.
-pub(crate) fn has_unfinished_run(state: &State, service: &Service) -> bool {
-    state
-        .tasks_of_service(service.id)
-        .any(|t| t.is_live() && t.is_running())
-        && runs_once(state, service)
+/// Whether a service has a job mode, or is awaited and can complete.
+pub(crate) fn is_job(state: &State, service: &Service) -> bool {
+    service.spec.mode.is_job()
+        || (service.spec.task.restart.condition != RestartCondition::Any
+            && is_awaited(state, &service.spec.name))
 }
 
-/// Whether each running task repeats a failed attempt that `counts`, which gets the retry and then that attempt.
-fn only_retries(state: &State, job: &Service, counts: impl Fn(&Task, &Task) -> bool) -> bool {
-    let mut running = state
-        .tasks_of_service(job.id)
-        .filter(|t| t.is_live() && t.is_running());
-    running.all(|retry| {
-        state.tasks_of_slot(job.id, retry.slot).any(|old| {
-            old.status.state == TaskState::Failed
-                && (old.spec_version, old.iteration) == (retry.spec_version, retry.iteration)
-                && counts(retry, old)
-        })
-    })
+/// Whether a task is a running attempt of a job. No deploy, rollback, drain or scaling stops it, except a scaling to 0.
+pub(crate) fn is_running_attempt(state: &State, task: &Task) -> bool {
+    task.is_at_work() && state.service(task.service).is_some_and(|s| is_job(state, s))
 }
 
-/// Whether each running task repeats failed attempts, and has not clearly outlasted them. Such a run may never end.
-pub(crate) fn keeps_crashing(state: &State, job: &Service, now: Timestamp) -> bool {
-    let length = |task: &Task, end: Timestamp| task.running_at.map_or(Duration::ZERO, |from| end.since(from));
-    only_retries(state, job, |retry, old| {
-        length(retry, now) <= length(old, old.over_at()) * 2 + RETRY_MARGIN
-    })
+/// The tasks of a service that are [running attempts](is_running_attempt).
+pub(crate) fn running_attempts<'a>(
+    state: &'a State,
+    service: &Service,
+) -> impl Iterator<Item = &'a Arc<Task>> {
+    let tasks = is_job(state, service).then(|| state.tasks_of_service(service.id));
+    tasks.into_iter().flatten().filter(|t| t.is_at_work())
 }
 
-fn ends_tasks(old: &Service, new: Option<&Service>) -> bool {
-    new.is_none_or(|new| !old.spec.task.runs_like(&new.spec.task))
+/// Whether a job without a job mode gets a new spec, as other services do, by a rollout that is active now.
+pub(crate) fn is_job_in_rollout(state: &State, service: &Service) -> bool {
+    service.update.as_ref().is_some_and(|u| u.state.is_active()) && is_job(state, service)
 }
 
-/// Whether the change of a service to `new`, or its removal, ends its run before the completion.
-pub(super) fn cuts_run(state: &State, old: &Service, new: Option<&Service>) -> bool {
-    ends_tasks(old, new) && has_unfinished_run(state, old)
-}
-
-/// The services that run once, and lose their running tasks or a working dependency in their stack by an action.
-pub(crate) fn interrupted_by<'a>(state: &'a State, action: &Action) -> Vec<&'a Service> {
-    let (id, new) = if let Action::Put(Object::Service(new)) = action {
-        (new.id, Some(&**new))
-    } else if let Action::Delete(Key::Service(id)) = action {
-        (*id, None)
-    } else {
-        return Vec::new();
-    };
-    let Some(old) = state.service(id).filter(|old| ends_tasks(old, new)) else {
-        return Vec::new();
-    };
-    let mut affected = vec![&**old];
-    // If the database is not ready, or the job has failed with it, the change may be the repair.
-    if state.tasks_of_service(id).any(|t| t.is_ready()) {
-        let is_served = |job: &&Service| {
-            stack_of_service(job) == stack_of_service(old)
-                && job.spec.one_off_of().is_none()
-                && !only_retries(state, job, |_, _| true)
-        };
-        affected.extend(dependents(state, &old.spec.name).into_iter().filter(is_served));
+/// Whether an attempt from before the last change of a job still runs, so that the present spec must wait.
+pub(crate) fn has_outdated_attempt(state: &State, service: &Service) -> bool {
+    let mut attempts = running_attempts(state, service);
+    match &service.job {
+        Some(job) => {
+            let earlier = job.superseded(&service.spec);
+            !earlier.is_empty() && attempts.any(|t| earlier.contains(&t.iteration))
+        }
+        None => is_job_in_rollout(state, service) && attempts.any(|t| !service.is_current(t)),
     }
-    affected.retain(|job| has_unfinished_run(state, job));
-    affected
 }
 
-/// A warning for each job that `counts`, and whose run a transaction interrupts.
-pub(crate) fn interruptions(state: &State, txn: &Txn, counts: impl Fn(&Service) -> bool) -> Vec<String> {
-    let cut = (txn.actions.iter()).flat_map(|action| interrupted_by(state, action));
-    let names = BTreeSet::from_iter(cut.filter(|job| counts(job)).map(|job| &job.spec.name));
-    Vec::from_iter(names.into_iter().map(|job| {
-        format!(
-            "service {job} has not finished its run, and this change interrupts it: check its data for half-done work"
-        )
-    }))
+/// An awaited job of the same stack whose attempt needs a ready task that the rollout of `service` would replace. An attempt that still
+/// fetches its image counts too, because nothing else would keep it from starting.
+pub(crate) fn served_job<'a>(state: &'a State, service: &Service) -> Option<&'a Service> {
+    let name = &service.spec.name;
+    let needs_it = |t: &Arc<Task>| {
+        t.fills_slot()
+            && t.desired == DesiredState::Running
+            && t.node.is_some()
+            && t.spec.depends_on.iter().any(|on| on.service == *name)
+    };
+    let job = dependents(state, name).into_iter().find(|job| {
+        stack_of_service(job) == stack_of_service(service)
+            && is_awaited(state, &job.spec.name)
+            && is_job(state, job)
+            && state.tasks_of_service(job.id).any(needs_it)
+    })?;
+    let mut own = state.tasks_of_service(service.id);
+    own.any(|t| t.is_live() && t.is_ready() && !service.is_current(t))
+        .then_some(job)
 }
 
-/// The warnings of a command that changes services outside a deploy: one for each migration that it interrupts.
-pub(crate) fn interrupted_migrations(state: &State, txn: &Txn) -> Vec<String> {
-    interruptions(state, txn, |job| is_awaited(state, &job.spec.name))
+/// The wait for a running attempt of a job, with the command that ends the attempt.
+pub(crate) fn wait_for_attempt(state: &State, job: &Service) -> String {
+    let name = &job.spec.name;
+    let in_project = stack_of_service(job)
+        .filter(|_| !state.is_hook(job) && job.spec.one_off_of().is_none() && job.spec.schedule.is_none())
+        .and_then(|stack| Some((stack, name.strip_prefix(stack)?.strip_prefix('_')?)));
+    let command = match in_project {
+        Some((stack, key)) => format!("compose -p {stack} restart {key}"),
+        None if job.spec.mode.is_global() => format!("service rm {name}"),
+        None => format!("service scale {name}=0"),
+    };
+    format!("waits for the running attempt of {name}: `rswarm {command}` ends it")
 }
 
 /// Whether all services of a revision have worked, so that its migrations have completed once.

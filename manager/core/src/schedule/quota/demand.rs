@@ -81,7 +81,11 @@ impl<'a> ServiceDemand<'a> {
         };
         let overlaps =
             (spec.schedule.as_ref()).is_some_and(|schedule| schedule.concurrency == Concurrency::Allow);
-        let active = service.job.as_ref().map_or(0, |job| job.active().count());
+        // The newest run waits for the superseded ones.
+        let active = service.job.as_ref().map_or(0, |job| match spec.schedule {
+            Some(_) => job.active().count(),
+            None => job.superseded(spec).len(),
+        });
         let runs = if overlaps { RUNS_ACTIVE_MAX } else { active.max(1) };
         let of_run = spec
             .mode

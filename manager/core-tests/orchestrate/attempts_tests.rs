@@ -1,0 +1,410 @@
+//! An attempt of a job runs to its end, whatever changes meanwhile, and each wait for it has a way out.
+
+use std::time::Duration;
+
+use manager_core::admit::{self, Steer, Switch};
+use manager_core::network::routes::service_named;
+use manager_core::orchestrate::dependencies::{rollout_waits, task_waits};
+use manager_core::orchestrate::shortfall;
+use manager_core::txn::{Action, Txn};
+use model::job::RunState;
+use model::object::{Availability, Drain, Service, SlotKey, Task, TaskStatus, UpdateState};
+use model::spec::{
+    Dependency, DependencyCondition, RestartCondition, ServiceMode, ServiceSpec, StackSpec, UpdateOrder,
+};
+use model::task_state::{DesiredState, TaskState};
+
+use crate::orchestrate::tests::{Sim, spec};
+
+const JOB: &str = "shop_job";
+const WAIT: &str = "waits for the running attempt of shop_job: `rswarm compose -p shop restart job` ends it";
+/// The two forms of a job. The second is one only because the application awaits it.
+const MODES: [ServiceMode; 2] = [
+    ServiceMode::ReplicatedJob {
+        completions: 1,
+        max_concurrent: 0,
+    },
+    ServiceMode::Replicated { replicas: 1 },
+];
+
+/// A database, a job that needs it, and an application that awaits the job, with these images.
+fn shop(mode: &ServiceMode, images: [&str; 3]) -> [ServiceSpec; 3] {
+    let [mut db, mut job, mut app] = images.map(|image| spec(image, 1));
+    (db.name, job.name, app.name) = ("shop_db".into(), JOB.into(), "shop_app".into());
+    let needs = |service: &str, condition| {
+        vec![Dependency {
+            service: service.into(),
+            condition,
+            ..Dependency::default()
+        }]
+    };
+    job.mode = mode.clone();
+    job.task.restart.condition = RestartCondition::OnFailure;
+    job.task.depends_on = needs("shop_db", DependencyCondition::Started);
+    app.task.depends_on = needs(JOB, DependencyCondition::Completed);
+    [db, job, app]
+}
+
+/// Deploys with `--prune`, lets 20 s pass, and returns the warnings.
+fn deploy(sim: &mut Sim, services: &[ServiceSpec]) -> String {
+    let stack = StackSpec {
+        namespace: "shop".into(),
+        services: services.to_vec(),
+        ..StackSpec::default()
+    };
+    let made = admit::deploy_stack(&sim.state, stack, true, sim.now, &mut sim.ids);
+    let warnings = sim.admit(made).warnings.concat();
+    sim.run(20);
+    warnings
+}
+
+fn deployed(services: &[ServiceSpec]) -> Sim {
+    let mut sim = Sim::new(2);
+    deploy(&mut sim, services);
+    sim
+}
+
+fn service<'a>(sim: &'a Sim, name: &str) -> &'a Service {
+    service_named(&sim.state, name).expect("there")
+}
+
+fn started<'a>(sim: &'a Sim, name: &str) -> Vec<&'a Task> {
+    let mut tasks = sim.tasks(name);
+    tasks.retain(|t| t.is_live() && t.desired == DesiredState::Running);
+    tasks
+}
+
+fn images<'a>(sim: &'a Sim, name: &str) -> Vec<&'a str> {
+    Vec::from_iter(started(sim, name).iter().map(|t| t.spec.container.image.as_str()))
+}
+
+/// Reports the end of the task in a slot.
+fn end(sim: &mut Sim, (name, slot): (&str, u32), state: TaskState) {
+    let tasks = started(sim, name);
+    let task = tasks
+        .iter()
+        .find(|t| t.slot == SlotKey::Replica(slot))
+        .expect("runs");
+    let report = Action::TaskStatus {
+        node: task.node.expect("placed"),
+        task: task.id,
+        status: TaskStatus {
+            state,
+            ..TaskStatus::new(sim.now)
+        },
+    };
+    sim.commit(Txn {
+        actions: vec![report],
+        ..Txn::default()
+    });
+}
+
+fn is_complete(sim: &Sim) -> bool {
+    let job = service(sim, JOB);
+    let has_ended = (job.job.iter()).all(|job| job.runs.last().is_some_and(|run| run.ended_at.is_some()));
+    has_ended
+        && job
+            .completion(sim.tasks(JOB))
+            .is_some_and(|(done, all)| done == all)
+}
+
+/// The reason in `service ps`.
+fn shown(sim: &Sim, name: &str) -> String {
+    let mut tasks = sim.tasks(name).into_iter();
+    tasks.find_map(|t| task_waits(&sim.state, t)).unwrap_or_default()
+}
+
+fn scale(sim: &mut Sim, name: &str, replicas: u32) {
+    sim.admit(admit::scale_services(&sim.state, &[(name.into(), replicas)]));
+}
+
+#[test]
+fn a_new_spec_holds_from_the_next_attempt_and_only_that_completes_the_job() {
+    for mode in &MODES {
+        for result in [TaskState::Complete, TaskState::Failed] {
+            let row = format!("{mode:?} {result:?}");
+            let mut sim = deployed(&shop(mode, ["db", "1", "app"]));
+            let first = started(&sim, JOB)[0].id;
+            for image in ["2", "3"] {
+                let mut next = shop(mode, ["db", image, "app"]);
+                if !mode.is_job() {
+                    next[1].update.progress_deadline = Duration::from_secs(5);
+                }
+                deploy(&mut sim, &next);
+                assert_eq!(
+                    Vec::from_iter(started(&sim, JOB).iter().map(|t| t.id)),
+                    [first],
+                    "{row}"
+                );
+                assert!(shown(&sim, JOB).ends_with(WAIT), "{row}: {}", shown(&sim, JOB));
+            }
+            end(&mut sim, (JOB, 1), result);
+            for _ in 0..10 {
+                assert!(!is_complete(&sim) && images(&sim, "shop_app").is_empty(), "{row}");
+                sim.run(1);
+                assert!(images(&sim, JOB).iter().all(|image| *image == "3"), "{row}");
+            }
+            end(&mut sim, (JOB, 1), TaskState::Complete);
+            sim.run(10);
+            assert!(is_complete(&sim), "{row}");
+            assert_eq!(images(&sim, "shop_app"), ["app"], "{row}");
+        }
+    }
+}
+
+#[test]
+fn a_task_that_has_not_begun_its_attempt_is_replaced_at_once() {
+    for mode in &MODES {
+        for image in ["slow", "missing", "crash"] {
+            let mut sim = deployed(&shop(mode, ["db", image, "app"]));
+            deploy(&mut sim, &shop(mode, ["db", "exit", "app"]));
+            assert!(is_complete(&sim), "{mode:?} {image}");
+        }
+    }
+}
+
+#[test]
+fn an_attempt_on_a_lost_node_holds_nothing() {
+    for mode in &MODES {
+        let mut first = shop(mode, ["db", "1", "app"]);
+        let mut sim = deployed(&first);
+        let node = started(&sim, JOB)[0].node.expect("placed");
+        first[1].task.container.image = "exit".into();
+        deploy(&mut sim, &first);
+        sim.dead.insert(node);
+        sim.node_seen(node.0, model::object::NodeState::Down);
+        sim.run(30);
+        assert!(is_complete(&sim), "{mode:?}");
+    }
+}
+
+#[test]
+fn a_restart_ends_an_attempt_that_hangs() {
+    for mode in &MODES {
+        let mut sim = deployed(&shop(mode, ["db", "hangs", "app"]));
+        deploy(&mut sim, &shop(mode, ["db2", "exit", "app"]));
+        sim.admit(admit::switch_services(
+            &sim.state,
+            &[JOB.into()],
+            Switch::Restart,
+            sim.now,
+        ));
+        sim.run(30);
+        assert!(is_complete(&sim), "{mode:?}");
+        assert_eq!(images(&sim, "shop_db"), ["db2"], "{mode:?}");
+    }
+}
+
+#[test]
+fn a_server_that_was_awaited_by_mistake_changes_when_nobody_awaits_it() {
+    let mut sim = deployed(&shop(&MODES[1], ["db", "1", "app"]));
+    let mut next = shop(&MODES[1], ["db", "2", "app"]);
+    deploy(&mut sim, &next);
+    next[2].task.depends_on.clear();
+    sim.follows_changes = true;
+    deploy(&mut sim, &next);
+    assert_eq!(images(&sim, JOB), ["2"]);
+}
+
+#[test]
+fn the_time_limit_ends_a_superseded_run_and_counts_anew_for_the_next() {
+    let limited = |image| {
+        let mut job = shop(&MODES[0], ["db", image, "app"])[1].clone();
+        job.slots.run_timeout = Duration::from_secs(50);
+        job.task.depends_on.clear();
+        [job]
+    };
+    let states = |sim: &Sim| {
+        Vec::from_iter(
+            service(sim, JOB)
+                .job
+                .iter()
+                .flat_map(|j| &j.runs)
+                .map(|r| r.state),
+        )
+    };
+    let mut sim = deployed(&limited("1"));
+    deploy(&mut sim, &limited("2"));
+    assert_eq!(images(&sim, JOB), ["1"]);
+    sim.run(50);
+    assert_eq!(states(&sim), [RunState::Replaced, RunState::Active]);
+    assert_eq!(images(&sim, JOB), ["2"]);
+    sim.run(20);
+    assert_eq!(states(&sim), [RunState::Replaced, RunState::Failed]);
+}
+
+#[test]
+fn a_ready_database_waits_for_the_attempt_and_the_retry_for_the_database() {
+    for mode in &MODES {
+        let mut sim = deployed(&shop(mode, ["db", "1", "app"]));
+        let mut next = shop(mode, ["db2", "1", "app"]);
+        next[0].update.progress_deadline = Duration::from_secs(5);
+        deploy(&mut sim, &next);
+        assert_eq!(images(&sim, "shop_db"), ["db"], "{mode:?}");
+        let why = rollout_waits(&sim.state, service(&sim, "shop_db")).expect("it waits");
+        assert!(
+            why.starts_with(WAIT) && shown(&sim, "shop_db").ends_with(&why),
+            "{why}"
+        );
+
+        sim.follows_changes = true;
+        end(&mut sim, (JOB, 1), TaskState::Failed);
+        sim.run(3);
+        assert_eq!(images(&sim, "shop_db"), ["db2"], "{mode:?}");
+        sim.follows_changes = false;
+        sim.run(20);
+        let update = service(&sim, "shop_db").update.clone().expect("there");
+        assert_eq!(update.state, UpdateState::Completed, "{mode:?}");
+        let retry = started(&sim, JOB)[0];
+        assert!(retry.running_at >= update.completed_at, "{mode:?}");
+    }
+}
+
+#[test]
+fn a_database_does_not_wait_if_it_is_broken_or_told_so_or_nobody_awaits_the_job() {
+    for case in ["broken", "told", "not awaited"] {
+        let files = |db| {
+            let mut all = shop(&MODES[0], [db, "1", "app"]).to_vec();
+            all[0].task.restart.condition = RestartCondition::None;
+            all.truncate(if case == "not awaited" { 2 } else { 3 });
+            all
+        };
+        let mut sim = deployed(&files("db"));
+        deploy(&mut sim, &files("db2"));
+        match case {
+            "broken" => end(&mut sim, ("shop_db", 1), TaskState::Failed),
+            "told" => drop(sim.admit(admit::steer_rollout(
+                &sim.state,
+                "shop_db",
+                None,
+                Steer::IgnoreBudget,
+                sim.now,
+            ))),
+            _ => {}
+        }
+        sim.run(10);
+        assert_eq!(
+            (images(&sim, "shop_db"), images(&sim, JOB)),
+            (vec!["db2"], vec!["1"]),
+            "{case}"
+        );
+    }
+}
+
+#[test]
+fn a_drain_waits_for_the_attempt_until_its_deadline() {
+    for mode in &MODES {
+        for deadline in [None, Some(Duration::from_secs(10))] {
+            let mut sim = deployed(&shop(mode, ["db", "1", "app"]));
+            let first = started(&sim, JOB)[0].clone();
+            sim.node_spec(first.node.expect("placed").0, |node| {
+                node.availability = Availability::Drain;
+                node.drain = Some(Drain {
+                    order: UpdateOrder::StartFirst,
+                    deadline,
+                    deadline_at: None,
+                });
+            });
+            sim.run(5);
+            let reasons = shortfall::reasons(&sim.state, service(&sim, JOB));
+            assert!(
+                reasons[0].1.contains("runs to its end") && reasons[0].1.contains("rswarm node drain"),
+                "{reasons:?}"
+            );
+            sim.run(20);
+            let same = Vec::from_iter(started(&sim, JOB).iter().map(|t| t.id == first.id));
+            assert_eq!(same, [deadline.is_none()], "{mode:?}");
+        }
+    }
+}
+
+#[test]
+fn a_scaling_down_lets_surplus_attempts_end_and_awaits_them() {
+    for mode in &MODES {
+        let mut sim = deployed(&shop(mode, ["db", "1", "app"]));
+        scale(&mut sim, JOB, 3);
+        sim.run(5);
+        scale(&mut sim, JOB, 1);
+        sim.run(5);
+        assert_eq!(images(&sim, JOB).len(), 3, "{mode:?}");
+        for (slot, result) in [
+            (2, TaskState::Complete),
+            (1, TaskState::Complete),
+            (3, TaskState::Failed),
+        ] {
+            assert!(
+                !is_complete(&sim) && images(&sim, "shop_app").is_empty(),
+                "{mode:?} {slot}"
+            );
+            end(&mut sim, (JOB, slot), result);
+            sim.run(10);
+        }
+        assert!(is_complete(&sim) && images(&sim, JOB).is_empty(), "{mode:?}");
+    }
+}
+
+#[test]
+fn a_run_that_is_scaled_to_0_has_not_completed() {
+    for by_deploy in [false, true] {
+        let mut sim = deployed(&shop(&MODES[0], ["db", "1", "app"]));
+        if by_deploy {
+            let off = ServiceMode::ReplicatedJob {
+                completions: 0,
+                max_concurrent: 0,
+            };
+            deploy(&mut sim, &shop(&off, ["db", "1", "app"]));
+        } else {
+            scale(&mut sim, JOB, 0);
+        }
+        sim.run(10);
+        let runs = &service(&sim, JOB).job.as_ref().expect("a job").runs;
+        assert_eq!(Vec::from_iter(runs.iter().map(|r| r.state)), [RunState::Replaced]);
+        assert!(images(&sim, JOB).is_empty() && images(&sim, "shop_app").is_empty());
+        scale(&mut sim, JOB, 1);
+        sim.run(5);
+        assert_eq!(images(&sim, JOB), ["1"]);
+    }
+}
+
+#[test]
+fn a_prune_leaves_a_job_until_its_attempt_has_ended() {
+    for mode in &MODES {
+        let all = shop(mode, ["db", "1", "app"]);
+        let mut sim = deployed(&all);
+        assert!(
+            deploy(&mut sim, &all[..1]).contains("job shop_job is no longer part of stack shop, but stays")
+        );
+        end(&mut sim, (JOB, 1), TaskState::Complete);
+        deploy(&mut sim, &all[..1]);
+        assert_eq!(sim.state.services().count(), 1, "{mode:?}");
+    }
+}
+
+#[test]
+fn during_a_migration_the_old_version_restarts_and_the_new_one_never_starts() {
+    for mode in &MODES {
+        let files = |job, app| {
+            let mut all = shop(mode, ["db", job, app]);
+            all[2].task.container.mounts.push(model::spec::Mount {
+                kind: model::spec::MountKind::Bind {
+                    source: "/srv/app".into(),
+                    propagation: String::new(),
+                    non_recursive: false,
+                    create_source: false,
+                },
+                target: "/data".into(),
+                read_only: false,
+            });
+            all
+        };
+        let mut sim = deployed(&files("exit", "old"));
+        deploy(&mut sim, &files("2", "new"));
+        end(&mut sim, ("shop_app", 1), TaskState::Failed);
+        scale(&mut sim, "shop_app", 2);
+        sim.run(20);
+        assert_eq!(images(&sim, "shop_app"), ["old", "old"], "{mode:?}");
+        end(&mut sim, (JOB, 1), TaskState::Complete);
+        sim.run(40);
+        assert_eq!(images(&sim, "shop_app"), ["new", "new"], "{mode:?}");
+    }
+}
