@@ -420,7 +420,7 @@ impl Poller {
         !seen.is_asked() && failure.is_some_and(|failure| self.follower.must_wait(&failure.waits_for))
     }
 
-    /// Returns true when a service has started or finished, and false at once if there is none.
+    /// Returns true when a stopped service has started, and false at once if there is none.
     async fn end_of_wait(&self, service: Option<String>) -> bool {
         let Some(service) = service else { return false };
         loop {

@@ -66,7 +66,7 @@ fn cluster() -> Sim {
 }
 
 #[test]
-fn a_replacement_and_its_rollback_warn_of_a_migration_that_loses_its_database() {
+fn a_replacement_and_its_rollback_leave_a_migration_its_database() {
     let mut sim = Sim::new(1);
     let needs = |service: &str, condition| Dependency {
         service: service.into(),
@@ -87,12 +87,16 @@ fn a_replacement_and_its_rollback_warn_of_a_migration_that_loses_its_database() 
     let made = deploy_stack(&sim.state, stack, false, sim.now, &mut sim.ids);
     sim.admit(made);
     sim.run(30);
-    let replaced = replace(&mut sim, "st_key", None, Some("new")).unwrap();
-    assert!(replaced.warnings.concat().contains("migrate has not finished"));
-    sim.admit(Ok(replaced));
-    sim.run(60);
-    let back = rollback_service(&sim.state, "db", None, None, sim.now).unwrap();
-    assert!(back.warnings.concat().contains("migrate has not finished"));
+    let databases = |sim: &Sim| Vec::from_iter(sim.tasks("db").iter().map(|t| (t.id, t.is_live())));
+    let first = databases(&sim);
+    let replaced = replace(&mut sim, "st_key", None, Some("new"));
+    sim.admit(replaced);
+    sim.run(20);
+    assert!(service_named(&sim.state, "db").unwrap().is_between_specs());
+    assert_eq!(databases(&sim), first);
+    sim.admit(rollback_service(&sim.state, "db", None, None, sim.now));
+    sim.run(20);
+    assert_eq!(databases(&sim), first);
 }
 
 fn replace(

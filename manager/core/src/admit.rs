@@ -87,7 +87,7 @@ pub use route::{SecretOfRoute, new_secrets_of_logins, new_secrets_of_routes};
 pub use secrets_and_configs::{create_file, relabel_file, renew_login};
 pub use service::{create_service, remove_services, scale_services, update_service};
 pub use sleep::{put_to_sleep, wake_service};
-pub use stack::{check_migrations_go_on, deploy_stack, deploy_stack_in_its_reading};
+pub use stack::{deploy_stack, deploy_stack_in_its_reading};
 pub use stack_removal::{purge_stacks, remove_stacks, take_down_manifests, take_down_stacks};
 pub use stack_rollback::{RollbackOptions, find_revision, rollback_stack, rollback_with, stack_record};
 pub use stale::DeployBasis;

@@ -217,7 +217,7 @@ fn only_a_new_commit_with_other_specs_repeats_a_failed_job() {
 }
 
 #[test]
-fn a_commit_interrupts_no_migration_and_removes_not_all_services() {
+fn a_commit_is_stored_during_a_migration_and_removes_not_all_services() {
     let project = |migration: &str, image: &str| -> Vec<ServiceSpec> {
         let (mut first, mut web) = (spec(migration, 1), spec(image, 1));
         (first.name, web.name) = ("shop_migrate".into(), "shop_web".into());
@@ -231,19 +231,11 @@ fn a_commit_interrupts_no_migration_and_removes_not_all_services() {
         vec![first, web]
     };
     let mut sim = following();
-    for (commit, follows_anew, services, wanted) in [
-        ("1", false, project("a", "a"), "admitted"),
-        ("2", false, project("b", "b"), "would interrupt"),
-        ("3", false, project("a", "b"), "admitted"),
-        ("4", false, Vec::new(), "would remove all"),
-        ("late", true, project("b", "b"), "would interrupt"),
-        ("5", true, project("b", "b"), "admitted"),
+    for (commit, services, wanted) in [
+        ("1", project("a", "a"), "admitted"),
+        ("2", project("b", "b"), "admitted"),
+        ("3", Vec::new(), "would remove all"),
     ] {
-        if follows_anew {
-            let begun = begin(&sim, "admin", "https://git.test/shop", "");
-            sim.admit(begun);
-            reports(&mut sim, &failure_of("5"));
-        }
         let stack = StackSpec {
             namespace: "shop".into(),
             services,
@@ -257,56 +249,14 @@ fn a_commit_interrupts_no_migration_and_removes_not_all_services() {
             .as_ref()
             .map_or_else(ToString::to_string, |_| "admitted".into());
         assert!(said.contains(wanted), "{commit}: {said}");
-        let awaited = decision.as_ref().err().and_then(Refusal::awaited);
-        assert_eq!(
-            awaited.is_some_and(|name| must_wait(&sim.state, name)),
-            wanted == "would interrupt"
-        );
         written(&mut sim, decision, false);
-    }
-}
-
-#[test]
-fn only_a_migration_holds_back_a_commit_that_changes_its_dependency() {
-    let needs = |service: &str, condition| Dependency {
-        service: service.into(),
-        condition,
-        ..Dependency::default()
-    };
-    for (is_awaited, db_image, job_image, waits) in [
-        (false, "b", "a", false),
-        (false, "a", "b", true),
-        (true, "b", "a", true),
-    ] {
-        let mut sim = following();
-        for (commit, db, job, waits) in [("1", "a", "a", false), ("2", db_image, job_image, waits)] {
-            let (mut db, mut job, mut web) = (spec(db, 1), spec(job, 1), spec("a", 1));
-            (db.name, job.name, web.name) = ("shop_db".into(), "shop_job".into(), "shop_web".into());
-            job.mode = ServiceMode::GlobalJob;
-            job.task.restart.condition = RestartCondition::None;
-            (job.update, job.rollback) = Default::default();
-            job.task.depends_on = vec![needs(&db.name, DependencyCondition::default())];
-            if is_awaited {
-                web.task.depends_on = vec![needs(&job.name, DependencyCondition::Completed)];
-            }
-            let stack = StackSpec {
-                namespace: "shop".into(),
-                services: vec![db, job, web],
-                ..StackSpec::default()
-            };
-            let seen = shop(&sim);
-            let decision = deploy_once(&sim.state, &seen, commit, sim.now, || {
-                admit::deploy_stack(&sim.state, stack, true, sim.now, &mut sim.ids)
-            });
-            let awaited = decision.as_ref().err().and_then(Refusal::awaited);
-            assert_eq!(
-                awaited,
-                waits.then_some("shop_job"),
-                "{is_awaited} {db_image} {commit}"
-            );
-            assert_eq!(written(&mut sim, decision, false), !waits);
-            sim.run(30);
-        }
+        sim.run(10);
+        let attempts = sim.tasks("shop_migrate").into_iter().filter(|t| t.is_at_work());
+        assert_eq!(
+            Vec::from_iter(attempts.map(|t| &t.spec.container.image)),
+            ["a"],
+            "{commit}"
+        );
     }
 }
 

@@ -32,7 +32,7 @@ use crate::txn::Action;
 
 pub use consequences::add_consequences;
 pub use kept_options::keep_options;
-pub use results::{check_version, deploy_once, keep_stopped, must_wait, report, update_image};
+pub use results::{check_services_remain, deploy_once, keep_stopped, must_wait, report, update_image};
 
 /// Maximum number of stacks that follow. The leader polls for all of them.
 const STACKS_MAX: usize = 1_000;

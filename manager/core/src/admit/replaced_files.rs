@@ -12,7 +12,7 @@ use super::{Admitted, Refusal, check_version, dependencies, manual_files, route,
 use crate::network::routes::authorities;
 use crate::orchestrate::copied_mounts::REPLACED_LABEL;
 use crate::orchestrate::is_paused_by_failure;
-use crate::state::migrations::{interrupted_migrations, runs_once};
+use crate::state::migrations::runs_once;
 use crate::state::{Kind, Scratch, State, references_of_service, stack_of_service};
 use crate::txn::{StackChange, StackVerdict};
 
@@ -86,7 +86,6 @@ pub fn replace_file(
     // Only now, because hooks restart with their dependencies in a change that has a cause.
     scratch.occasion.cause = Some(crate::state::returning_files::replacement_cause(kind));
     let mut admitted = Admitted::new(scratch, vec![old.key()]);
-    warnings.extend(interrupted_migrations(state, &admitted.txn));
     if request.data.is_none() {
         admitted = Admitted::new(Scratch::new(state), vec![old.key()]);
     }

@@ -10,7 +10,6 @@ use super::{Admitted, Refusal, dependencies};
 use crate::allocate;
 use crate::network::routes::guards;
 use crate::orchestrate::{drop_prepared, revision};
-use crate::state::migrations::interrupted_migrations;
 use crate::state::{Scratch, State};
 use crate::traffic::judge::{Ruling, Verdict, judged_rollout};
 
@@ -120,7 +119,6 @@ fn go_back(
     super::placement::check(state, &scratch, &[service.id])?;
     dependencies::restart_dependents(state, &mut scratch, [service.id], &[], now, &mut warnings)?;
     let admitted = Admitted::new(scratch, vec![Key::Service(service.id)]);
-    warnings.extend(interrupted_migrations(state, &admitted.txn));
     Ok(Admitted { warnings, ..admitted })
 }
 

@@ -20,7 +20,7 @@ use super::{
 use crate::network::routes::authorities;
 use crate::orchestrate::shortfall::has_failed_for_good;
 use crate::orchestrate::{is_paused_by_failure, lost_restart, names_other_restart, revision, stop_timeout};
-use crate::state::migrations::{interrupted_by, interruptions, is_awaited, keeps_crashing};
+use crate::state::migrations::running_attempts;
 use crate::state::{
     Kind, Scratch, State, is_used_by_handover, references_of_service, refers_to, user_of_object,
 };
@@ -224,46 +224,6 @@ pub fn deploy_stack_in_its_reading(
     ))
 }
 
-/// Checks a deploy of the stack `name` that a user sends. A preview only warns, and a commit waits instead.
-///
-/// # Errors
-/// [`Refusal`] if it interrupts a migration. One that keeps crashing does not count: its correction would pass only by chance,
-/// between two attempts.
-pub fn check_migrations_go_on(
-    state: &State,
-    name: &str,
-    deploy: &Admitted,
-    now: Timestamp,
-) -> Result<(), Refusal> {
-    // Manifests await only hooks, which the steps of a deploy put in order.
-    let Some(stack) = state.stack(name).filter(|_| state.release(name).is_none()) else {
-        return Ok(());
-    };
-    // A removal is asked for, as by `down SERVICE`.
-    let changes = deploy
-        .txn
-        .actions
-        .iter()
-        .filter(|action| matches!(action, Action::Put(_)));
-    let cut = changes.flat_map(|action| interrupted_by(state, action));
-    let Some(job) = cut
-        .filter(|job| !keeps_crashing(state, job, now))
-        .map(|job| job.spec.name.as_str())
-        .find(|job| is_awaited(state, job))
-    else {
-        return Ok(());
-    };
-    let key = job.strip_prefix(&format!("{name}_")).unwrap_or(job);
-    let way_out = match stack.reading() {
-        Reading::Compose => format!("compose -p {name} stop {key}"),
-        // `stack deploy` starts no stopped service.
-        Reading::Swarm => format!("service rm {job}"),
-    };
-    Err(Refusal::not_now(format!(
-        "stack {name} was not changed: service {job} has not finished its run, and this deploy would interrupt it. Deploy again after its end. If it hangs, first run `rswarm {way_out}`, and check its data for half-done work"
-    )))
-}
-
 /// Whether a stack has had a deploy or a service. A secret that was created in advance gives it no reading.
 fn has_reading(state: &State, name: &str) -> bool {
     let is_service = |key: Key| matches!(key, Key::Service(_));
@@ -337,16 +297,9 @@ impl<'a> StackUpdate<'a> {
 
     /// Makes the transaction, unless it removes a service that must stay.
     pub(super) fn finish(mut self) -> Result<Admitted, Refusal> {
-        let deploys = matches!(
-            self.scratch.occasion.kind,
-            RevisionKind::Deploy | RevisionKind::Rollback
-        );
         let txn = self.scratch.into_txn();
         self.warnings
             .extend(crate::state::returning_files::warnings(self.state, &txn));
-        // A deploy waits for a hook.
-        let counts = |job: &Service| deploys && !self.state.is_hook(job);
-        self.warnings.extend(interruptions(self.state, &txn, counts));
         for action in &txn.actions {
             if let Action::Delete(key) = action {
                 service::check_no_held_slot(self.state, *key)?;
@@ -803,6 +756,14 @@ impl<'a> StackUpdate<'a> {
                 if prune && tasks.all(|task| task.status.state > TaskState::Running) {
                     self.remove(&Object::Service(service.clone()));
                 }
+            } else if prune
+                && state.release(namespace).is_none()
+                && running_attempts(state, service).next().is_some()
+            {
+                self.warnings.push(format!(
+                    "job {0} is no longer part of stack {namespace}, but stays, because an attempt still runs: after its end, run `rswarm service rm {0}`",
+                    service.spec.name
+                ));
             } else if prune {
                 self.remove(&Object::Service(service.clone()));
             } else if used.next().is_some() {

@@ -11,7 +11,6 @@ use model::standing::ServiceView;
 use model::{ServiceId, Timestamp};
 
 use super::State;
-use super::migrations::cuts_run;
 use super::occasion::Occasion;
 use crate::txn::Change;
 
@@ -171,13 +170,6 @@ pub(super) fn with_new_result(
         let is_undone = back_to.is_some_and(|target| target < record.revision);
         let own = record.awaited.iter().filter_map(|id| replaced.get(id).copied());
         let own = own.min_by_key(|(_, result)| *result != DeployResult::RolledBack);
-        let cut = record
-            .awaited
-            .iter()
-            .filter_map(|id| before.service(*id))
-            .find(|old| cuts_run(before, old, after.service(old.id).map(|new| &**new)))
-            .map(|job| format!(", and has interrupted the run of {}", job.spec.name))
-            .unwrap_or_default();
         if has_succeeded(before, &stack, record, now) {
             record.close(DeployResult::Succeeded, String::new());
             record.leaves_faults = has_faults(before, (&stack.name, record.revision), now);
@@ -189,7 +181,7 @@ pub(super) fn with_new_result(
         } else if is_undone {
             record.close(
                 DeployResult::RolledBack,
-                format!("revision {number} has taken the stack back{cut}"),
+                format!("revision {number} has taken the stack back"),
             );
         } else if let Some((name, result)) = own {
             let verb = if result == DeployResult::RolledBack {
@@ -197,10 +189,7 @@ pub(super) fn with_new_result(
             } else {
                 "replaced or removed"
             };
-            record.close(
-                result,
-                format!("revision {number} has {verb} service {name}{cut}"),
-            );
+            record.close(result, format!("revision {number} has {verb} service {name}"));
         } else if record.stage.has_steps() || (has_steps_left(&stack, record) && !replaced.is_empty()) {
             record.close(
                 DeployResult::Superseded,

@@ -7,7 +7,7 @@ use model::spec::ImageRef;
 use super::{SETTINGS_MAX, branches, current, has_same_options, put, rights_of, service_named, tries_again};
 use crate::admit::{self, Admitted, Refusal, RefusalKind};
 use crate::images::architectures::only_architecture;
-use crate::state::migrations::{has_unfinished_run, interrupted_by, is_awaited};
+use crate::state::migrations::running_attempts;
 use crate::state::{Kind, State, stack_of_service};
 use crate::txn::Action;
 
@@ -32,7 +32,7 @@ fn still(state: &State, seen: &Follow) -> Option<Follow> {
 ///
 /// # Errors
 /// [`RefusalKind::Conflict`] if the record has changed, is paused or has this version; else the refusal of `deploy`, or one
-/// for a version that would remove all services or interrupt a migration.
+/// for a version that would remove all services.
 pub fn deploy_once(
     state: &State,
     seen: &Follow,
@@ -50,7 +50,7 @@ pub fn deploy_once(
     };
     let is_same = !is_retry && !seen.specs.is_empty() && seen.specs == follow.specs;
     let mut admitted = if is_same { Admitted::default() } else { deploy()? };
-    check_version(state, seen, version, &admitted)?;
+    check_services_remain(state, seen, &admitted.txn.actions)?;
     let stopped = services_of(state, seen).filter(|service| service.is_stopped);
     admitted.warnings.extend(stopped.map(|service| {
         format!(
@@ -80,25 +80,6 @@ pub fn deploy_once(
     Ok(admitted)
 }
 
-/// Checks all that the deploy of a version changes.
-///
-/// # Errors
-/// [`Refusal`] if it would remove all services or interrupt a migration.
-pub fn check_version(
-    state: &State,
-    seen: &Follow,
-    version: &str,
-    admitted: &Admitted,
-) -> Result<(), Refusal> {
-    check_services_remain(state, seen, &admitted.txn.actions)?;
-    // `stack follow` is the way past a migration that hangs, but only for the commit that it has found.
-    let is_ordered = seen.deployed.is_empty() && (seen.accepted.is_empty() || seen.accepted == version);
-    if seen.is_service() || !is_ordered {
-        check_no_run_is_cut(state, seen, &admitted.txn.actions)?;
-    }
-    Ok(())
-}
-
 /// Removes the stopped services from those that a commit starts. Whoever pushes does not know why an operator has stopped one.
 pub fn keep_stopped(state: &State, started: &mut Vec<String>) {
     started.retain(|name| service_named(state, name).is_none_or(|service| !service.is_stopped));
@@ -110,17 +91,18 @@ fn services_of<'a>(state: &'a State, follow: &'a Follow) -> impl Iterator<Item =
     all.filter(move |service| !follow.is_service() && stack_of_service(service) == Some(follow.name.as_str()))
 }
 
-fn replaces(action: &Action, service: &Service) -> bool {
-    matches!(action, Action::Put(Object::Service(new)) if new.id == service.id)
-}
-
 fn removes(action: &Action, service: &Service) -> bool {
     matches!(action, Action::Delete(Key::Service(id)) if *id == service.id)
 }
 
-/// Files without services are more likely the fault of a generator or a merge than a wish.
-fn check_services_remain(state: &State, seen: &Follow, actions: &[Action]) -> Result<(), Refusal> {
-    let mut old = services_of(state, seen).peekable();
+/// Checks the `actions` that deploy a version.
+///
+/// # Errors
+/// [`Refusal`] if they remove all services. Files without services are more likely the fault of a generator or a merge than a wish.
+pub fn check_services_remain(state: &State, seen: &Follow, actions: &[Action]) -> Result<(), Refusal> {
+    // A prune leaves a job at work in any case.
+    let is_idle = |service: &&Service| running_attempts(state, service).next().is_none();
+    let mut old = services_of(state, seen).filter(is_idle).peekable();
     if old.peek().is_some()
         && old.all(|service| actions.iter().any(|action| removes(action, service)))
         && !actions
@@ -135,33 +117,9 @@ fn check_services_remain(state: &State, seen: &Follow, actions: &[Action]) -> Re
     Ok(())
 }
 
-/// Whether a version that waits for this service would still be refused.
+/// Whether a version that waits for the start of this service would still be refused.
 pub fn must_wait(state: &State, service: &str) -> bool {
-    service_named(state, service).is_some_and(|found| found.is_stopped || has_unfinished_run(state, &found))
-}
-
-/// A job that is killed leaves half of its work. Only a migration also holds back its dependencies, or a long job would block a hotfix.
-fn check_no_run_is_cut(state: &State, seen: &Follow, actions: &[Action]) -> Result<(), Refusal> {
-    for action in actions {
-        let holds_back = |job: &&Service| {
-            replaces(action, job) || removes(action, job) || is_awaited(state, &job.spec.name)
-        };
-        if let Some(old) = interrupted_by(state, action).into_iter().find(holds_back) {
-            let command = if seen.is_service() {
-                "service update --image"
-            } else {
-                "stack follow"
-            };
-            return Err(Refusal::until(
-                &old.spec.name,
-                format!(
-                    "service {} has not finished its run, and this version would interrupt it: wait for its end, or deploy now with `rswarm {command}`",
-                    old.spec.name
-                ),
-            ));
-        }
-    }
-    Ok(())
+    service_named(state, service).is_some_and(|found| found.is_stopped)
 }
 
 /// Gives a service the image that its tag means now, once. No node has the image yet, so the `platforms` in the registry

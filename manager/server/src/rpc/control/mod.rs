@@ -551,7 +551,7 @@ impl Control for ControlRpc {
             Kind::Stack,
             request.get_ref().stack.as_ref().map(|stack| &stack.namespace),
         );
-        let decision = self.unless_stale(request.into_inner(), &origin, Self::sent_decision)?;
+        let decision = self.unless_stale(request.into_inner(), &origin, Self::first_step_decision)?;
         self.change_stacks(origin, decision).await
     }
 

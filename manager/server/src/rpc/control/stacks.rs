@@ -83,21 +83,6 @@ impl ControlRpc {
         }))
     }
 
-    /// As [`Self::first_step_decision`], for a deploy that a user sends.
-    pub(super) fn sent_decision(
-        &self,
-        request: wire::DeployStackRequest,
-        origin: &RequestOrigin,
-    ) -> Result<Decision, Status> {
-        let name = request.stack.as_ref().map(|stack| stack.namespace.clone());
-        let mut deploy = self.first_step_decision(request, origin)?;
-        Ok(Box::new(move |state, now, ids| {
-            let admitted = deploy(state, now, ids)?;
-            admit::check_migrations_go_on(state, name.as_deref().unwrap_or_default(), &admitted, now)?;
-            Ok(admitted)
-        }))
-    }
-
     fn decide_deploy(
         &self,
         request: wire::DeployStackRequest,

@@ -41,8 +41,8 @@ pub(super) fn begin(
     manager_core::upgrade::check_workers(state, &whole.txn)?;
     follow::add_consequences(state, whole.clone(), &origin.actor, false)?;
     let commit = request.source.as_ref().and_then(|source| source.commit());
-    if let Some((record, commit)) = state.follow(false, name).zip(commit) {
-        follow::check_version(state, record, commit, &whole)?;
+    if let Some(record) = state.follow(false, name).filter(|_| commit.is_some()) {
+        follow::check_services_remain(state, record, &whole.txn.actions)?;
     }
     Ok(steps::begin(state, (request, prune), whole, now, ids)?.authored(&origin.actor))
 }
