@@ -120,6 +120,7 @@ fn drive(
         reap::history(scratch, id);
         return wake.at;
     }
+    job::drop_outdated(scratch, &service);
     let mut wanted = wanted_slots(scratch, &service);
     let are_closed = close_slots(scratch, &service, &wanted, now);
     // The end of the handover changes the waiting tasks, so the service is reconciled again.
@@ -238,6 +239,9 @@ fn close_slots(scratch: &mut Scratch, service: &Service, wanted: &[SlotKey], now
     let replicated = matches!(service.spec.mode, ServiceMode::Replicated { .. });
     let mut wanted: BTreeSet<SlotKey> = wanted.iter().copied().collect();
     wanted.extend(last_serving_slot(scratch, service, &wanted, now));
+    if service.spec.mode.replicas() != Some(0) {
+        wanted.extend(crate::state::migrations::running_attempts(scratch, service).map(|t| t.slot));
+    }
     let mut closed = 0;
     for (slot, tasks) in by_slot(scratch, service.id).into_iter().rev() {
         if wanted.contains(&slot) || !scratch.has_room(service.id) {

@@ -96,6 +96,8 @@ limits how many of its tasks move at the same time. Tasks that are not ready are
 Some tasks must not run twice, and stop first: for example those with a writable mount or with --on-disconnect stop-after, and the only \
 task of a service without ports. They wait while too many other tasks of their service are missing.
 
+A running attempt of a job stays until its end, or until the deadline.
+
 A volume of a service moves with its tasks. They run on while its files are copied, and stop for the last changes.
 
 A task that no other node can take stays until the deadline: `rswarm service ps` and `rswarm service why` show the reason. \

@@ -17,6 +17,7 @@ use super::restart::{PREPARE_PAUSE, ended_by_itself, wait_after};
 use super::stop_budget::StopBudget;
 use super::{SlotTasks, Wake, by_slot, dependencies, make_task, port_wait};
 use crate::state::Scratch;
+use crate::state::migrations::is_running_attempt;
 
 /// What happens in one slot of a service while tasks move to other nodes.
 enum SlotMove {
@@ -63,7 +64,10 @@ pub(super) fn drive(
     }
     let mut budget = StopBudget::for_move(service, now);
     for (slot, task, most) in waiting {
-        if busy >= most || dependencies::task_is_blocked(scratch, service.id, &task.spec) {
+        if busy >= most
+            || is_running_attempt(scratch, &task)
+            || dependencies::task_is_blocked(scratch, service.id, &task.spec)
+        {
             continue;
         }
         let leaves_first = service.spec.leaves_first(&task.spec);

@@ -7,8 +7,9 @@ use model::spec::TaskSpec;
 
 use super::begun::{begun, is_added};
 use super::rollout_failures::canaries;
-use super::{by_slot, dependencies, recreate};
+use super::{by_slot, dependencies, ended_by_itself, recreate};
 use crate::stacks::way_back::written_places;
+use crate::state::migrations::is_job_in_rollout;
 use crate::state::{Scratch, State};
 
 /// The specs for the empty slots of one service.
@@ -59,6 +60,11 @@ impl<'a> NextSpec<'a> {
     ) -> Option<(Arc<TaskSpec>, u64)> {
         let service = self.service;
         let present = |scratch: &mut Scratch| Some((scratch.parts_of(&service.spec).0, service.spec_version));
+        if is_job_in_rollout(scratch, service) {
+            // An earlier spec gets no further attempt. After its last one, the rollout makes the next task.
+            return present(scratch)
+                .filter(|_| last.is_none_or(|t| service.is_current(t) || !ended_by_itself(t)));
+        }
         if let Some(task) = last {
             if service.is_between_specs() && !service.takes_back(task) {
                 return Some((task.spec.clone(), task.spec_version));
@@ -77,7 +83,7 @@ impl<'a> NextSpec<'a> {
             return None;
         }
         if has_left_its_data(scratch, service) {
-            return present(scratch);
+            return present(scratch).filter(|_| dependencies::rollout_waits(scratch, service).is_none());
         }
         Some((scratch.parts_of(previous).0, service.previous_number()))
     }

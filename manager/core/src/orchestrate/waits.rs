@@ -9,6 +9,7 @@ use super::rollout_config::config_of;
 use super::stop_budget::StopBudget;
 use super::{by_slot, leave, port_wait, recreate, slot_order};
 use crate::state::State;
+use crate::state::migrations::is_running_attempt;
 use crate::state::volumes::node_argument;
 
 fn is_rolling(service: &Service) -> bool {
@@ -70,7 +71,12 @@ fn of_move(state: &State, service: &Service) -> Option<String> {
         .filter(|t| t.is_live() && (t.moving > 0 || leave::must_leave(state, t)));
     leaving.find_map(|task| {
         let node = state.node(task.node?)?;
-        let why = if service.spec.leaves_first(&task.spec) {
+        let why = if is_running_attempt(state, task) {
+            format!(
+                "{} is an attempt of a job, and runs to its end: wait for that",
+                task.name()
+            )
+        } else if service.spec.leaves_first(&task.spec) {
             budget.refusal(state, task)?
         } else if is_rolling(service) {
             format!(

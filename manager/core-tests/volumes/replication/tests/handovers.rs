@@ -360,6 +360,30 @@ fn a_drain_copies_while_the_task_runs_and_its_deadline_stops_only_the_task() {
 }
 
 #[test]
+fn a_drain_moves_the_volume_of_a_job_only_after_its_attempt_or_the_deadline() {
+    let mut spec = database("");
+    (spec.task.restart.condition, spec.update.monitor) = (RestartCondition::OnFailure, None);
+    spec.mode = ServiceMode::ReplicatedJob {
+        completions: 1,
+        max_concurrent: 1,
+    };
+    let mut hosts = Hosts::with(2, spec);
+    hosts.node_spec(1, |spec| {
+        spec.availability = Availability::Drain;
+        spec.drain = Some(Drain {
+            order: UpdateOrder::StartFirst,
+            deadline: Some(Duration::from_secs(60)),
+            deadline_at: None,
+        });
+    });
+    hosts.steps(12);
+    assert_eq!((hosts.host_of("web"), hosts.tasks("web").len()), (1, 1));
+    hosts.skip(61);
+    hosts.steps(12);
+    assert_eq!(hosts.host_of("web"), 2);
+}
+
+#[test]
 fn a_drain_without_a_target_stops_the_task_says_why_and_moves_later() {
     let mut hosts = Hosts::with(2, database(""));
     hosts.follows_changes = true;

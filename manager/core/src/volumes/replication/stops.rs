@@ -1,4 +1,5 @@
 //! Asks the budgets of services whether a move may stop the tasks of a group. These tasks stop together, so they count as one stop.
+//! On a drained node, the move also waits for the running attempts of jobs.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,6 +9,8 @@ use model::object::{Task, WorkKind};
 
 use super::group::Group;
 use crate::orchestrate::stop_budget::StopBudget;
+use crate::state::migrations::is_running_attempt;
+use crate::state::volumes::node_argument;
 
 impl Group<'_> {
     /// Why the tasks on the home that are `concerned` must not stop now, and when that may change by itself.
@@ -17,7 +20,16 @@ impl Group<'_> {
     ) -> Option<(String, Option<Timestamp>)> {
         let (state, mut budgets) = (self.state, BTreeMap::new());
         let stops = |t: &&Arc<Task>| t.is_live() && concerned(t);
-        state.tasks_of_node(self.home()?).filter(stops).find_map(|task| {
+        let home = self.home()?;
+        state.tasks_of_node(home).filter(stops).find_map(|task| {
+            if super::is_drained(state, home) && is_running_attempt(state, task) {
+                let why = format!(
+                    "{} is an attempt of a job, and runs to its end: wait for that, or run `rswarm node drain --deadline 1s {}`",
+                    task.name(),
+                    node_argument(state, home)
+                );
+                return Some((why, None));
+            }
             let service = state.service(task.service)?;
             let budget = budgets.entry(service.id).or_insert_with(|| {
                 let together = state.tasks_of_service(service.id).filter(stops).map(|t| t.slot);
