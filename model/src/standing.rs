@@ -198,7 +198,7 @@ impl<'a> ServiceView<'a> {
             return ServiceStanding::Busy;
         }
         if let ServiceMode::ReplicatedJob { completions, .. } = spec.mode {
-            if completions == 0 && run.state == RunState::Failed && !self.awaits_scheduled_run {
+            if completions == 0 && run.state != RunState::Completed && !self.awaits_scheduled_run {
                 return ServiceStanding::Skipped;
             }
             // The number of completions was increased after the run ended, so the run continues.

@@ -253,7 +253,8 @@ pub fn turn(state: &State, stack: &Stack, now: Timestamp) -> StepTurn {
     }
     let mut worst = ServiceResult::Succeeded;
     for id in &record.awaited {
-        let Some(hook) = state.service(*id).filter(|hook| !hook.is_stopped) else {
+        let goes_on = |hook: &&Arc<Service>| !hook.is_stopped && last_run(hook) != Some(RunState::Replaced);
+        let Some(hook) = state.service(*id).filter(goes_on) else {
             return because("one of its hooks is stopped or removed");
         };
         worst = worst.max(of_service(state, hook, steps.since, now));

@@ -107,6 +107,9 @@ pub(super) fn decide(
                     );
                     return Err(Refusal::new(RefusalKind::InUse, text));
                 }
+                if found.spec.schedule.is_none() {
+                    job::end_attempts(&mut scratch, found, now);
+                }
                 force_update(&mut scratch, found, now)?;
                 scratch.edit_service(id, |s| s.restart_version = Some(s.spec_version));
             }
