@@ -344,6 +344,8 @@ const FIRST_CONTAINER: &[(&str, &str)] = &[
     // All containers share these settings, or only the first can have them.
     ("", "container.hostname container.dns container.options.shm_size resources.reservations.generic"),
     ("manager/core/src/schedule/generic.rs", "resources.reservations"),
+    // The end of the first container ends the task, whatever its sidecars check.
+    ("manager/core/src/problems/slots.rs", "container.healthcheck"),
     // The agent passes a view of the task for each container.
     ("agent/worker/src/tasks/", ""),
     ("agent/worker/src/events.rs", ""),

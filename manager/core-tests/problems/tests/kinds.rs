@@ -278,8 +278,8 @@ fn hung_job(service: &mut Service) {
             state: RunState::Active,
             ..JobRun::default()
         }],
-        missed: 2,
-        next_at: Some(Timestamp(3 * 3_600_000)),
+        missed: 1,
+        next_at: Some(Timestamp(2 * 3_600_000)),
         ..JobStatus::default()
     });
 }
@@ -718,6 +718,29 @@ fn a_site_without_a_task_is_down_unless_it_was_scaled_down() {
             });
         }
         assert_eq!(watch.after(5), Vec::from_iter(is_down.then_some(K::ServiceDown)));
+    }
+}
+
+#[test]
+fn a_worker_with_a_health_check_is_down_after_an_exit_with_0() {
+    for (test, is_down) in [(Some("CMD"), true), (Some("NONE"), false), (None, false)] {
+        let mut watch = Watch::new();
+        watch.service(1, "shop", |_| ());
+        let mut service = Service::clone(watch.state.service(ServiceId(1)).unwrap());
+        Arc::make_mut(&mut service.spec).task.container.healthcheck =
+            test.map(|word| model::spec::Healthcheck {
+                test: vec![word.into()],
+                ..Default::default()
+            });
+        watch.put(Object::Service(service.into()));
+        watch.task(1, Complete, |t| {
+            Arc::make_mut(&mut t.spec).restart.condition = RestartCondition::OnFailure
+        });
+        assert_eq!(
+            watch.after(5),
+            Vec::from_iter(is_down.then_some(K::ServiceDown)),
+            "{test:?}"
+        );
     }
 }
 

@@ -11,6 +11,7 @@ use model::{NodeId, Timestamp};
 use super::crowding::MemberCrowd;
 use crate::orchestrate::{Restart, dependencies, ended_by_itself, restart_after};
 use crate::state::State;
+use crate::state::migrations::is_awaited;
 use crate::state::volumes::{is_shut_out, of_task, waits_for_move};
 
 /// Time for which a start without a failure is normal.
@@ -194,9 +195,12 @@ impl SlotSurvey {
             }
         }
         let is_global = service.spec.mode == ServiceMode::Global;
-        let is_site = (is_global || self.wanted > 0)
+        let is_site = !(service.endpoint.ports.is_empty() && service.spec.effective_routes().is_empty());
+        let has_check =
+            (service.spec.task.container.healthcheck.as_ref()).is_some_and(|check| !check.is_none());
+        let must_last = (is_global || self.wanted > 0)
             && !service.spec.mode.is_job()
-            && !(service.endpoint.ports.is_empty() && service.spec.effective_routes().is_empty());
+            && (is_site || (has_check && !is_awaited(state, &service.spec.name)));
         // The count of a global service leaves out the slots whose tasks are lost or have failed for good.
         self.wanted = if service.spec.mode.is_global() {
             self.ready + lacking
@@ -207,8 +211,8 @@ impl SlotSurvey {
             let cause = "the managers have not created its tasks".to_owned();
             self.gap = Some(SlotGap::new(service.meta.updated_at, START_TIME, cause));
         }
-        // A global service that has lost its last node has no task that waits. A route or a port needs a task in any case.
-        if self.wanted == 0 && (is_site || (is_global && done == 0 && self.tasks > 0)) {
+        // A global service that has lost its last node has no task that waits. A route, a port or a health check needs a task in any case.
+        if self.wanted == 0 && (must_last || (is_global && done == 0 && self.tasks > 0)) {
             let cause = match done {
                 0 => "no active node fits it",
                 _ => {
