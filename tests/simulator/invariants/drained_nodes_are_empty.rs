@@ -1,6 +1,6 @@
 //! When the leader has no more changes to plan, a connected node has no task that must leave the node. There is one
-//! exception: a task may stay until its replacement or enough other tasks are ready, or its volumes are copied,
-//! as long as no deadline has passed (I27, D18).
+//! exception: a task may stay until its replacement or enough other tasks are ready, its attempt ends, or its volumes
+//! are copied, as long as no deadline has passed (I27, D18).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -47,7 +47,11 @@ fn hands_over(state: &State, node: &Node, task: &Task) -> bool {
         && node.spec.availability == Availability::Drain;
     let is_needed = crate::sim::operator::stops_first(&service.spec, &task.spec)
         && super::members_take_turns::needs_all_others(state, service);
-    may_wait && (follows_data || replicated && serves && (rolls || is_needed || is_busy(state, task)))
+    let is_attempt = crate::sim::operator::is_attempt(service, task);
+    may_wait
+        && (follows_data
+            || is_attempt
+            || replicated && serves && (rolls || is_needed || is_busy(state, task)))
 }
 
 /// Whether the service of `task` has a replacement task that has failed or is not ready yet.

@@ -16,7 +16,13 @@ pub(super) fn check(state: &State) -> Result<(), String> {
             ServiceMode::Global | ServiceMode::GlobalJob => continue,
         };
         let live = state.tasks_of_service(service.id).filter(|t| t.is_live());
-        let slots: BTreeSet<_> = live.map(|t| t.slot).collect();
+        // A surplus attempt runs to its end.
+        let is_surplus =
+            |t: &Task| t.slot > SlotKey::Replica(replicas) && crate::sim::operator::is_attempt(service, t);
+        let slots: BTreeSet<_> = live
+            .filter(|t| replicas == 0 || !is_surplus(t))
+            .map(|t| t.slot)
+            .collect();
         // Ordered slots close one by one.
         let waits = service.spec.slots.ordered == SlotOrder::All
             && state

@@ -90,7 +90,11 @@ fn run_is_over(seen: &Seen<'_>, service: &Service, task: &Task) -> bool {
     let done = |t: &&Arc<Task>| {
         (t.slot, t.iteration, t.status.state) == (task.slot, task.iteration, TaskState::Complete)
     };
-    !open || seen.after.tasks_of_service(service.id).any(|t| done(&t))
+    let is_superseded =
+        service.spec.schedule.is_none() && service.job.iter().any(|job| job.iteration > task.iteration);
+    !open
+        || (is_superseded && !operator::is_attempt(service, task))
+        || seen.after.tasks_of_service(service.id).any(|t| done(&t))
 }
 
 /// Whether a volume of the task is being handed over, or has a later epoch.

@@ -70,6 +70,13 @@ pub fn stops_first(service: &ServiceSpec, task: &TaskSpec) -> bool {
     writes || has_lease || service.slots.ordered != SlotOrder::None
 }
 
+/// Whether a task is an attempt of a job whose program may be running.
+pub fn is_attempt(service: &Service, task: &Task) -> bool {
+    service.spec.mode.is_job()
+        && task.desired == model::task_state::DesiredState::Running
+        && task.status.state >= model::task_state::TaskState::Ready
+}
+
 /// Whether the run of a job with this number may go on: it has not ended, or more replicas would continue it. That holds
 /// for the last run of a job without a schedule.
 pub fn run_may_go_on(service: &Service, number: u64) -> bool {

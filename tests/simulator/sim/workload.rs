@@ -812,6 +812,18 @@ impl Cluster {
             let name = service.id.to_string();
             let made = admit::update_service(&self.state, &name, None, spec, now);
             self.ask("services repaired", made)?;
+            let mut tasks = self.state.tasks_of_service(service.id);
+            let hangs = tasks.any(|t| t.iteration > 0 && t.is_live() && t.spec.container.image != "exit");
+            drop(tasks);
+            if hangs {
+                let made = admit::switch_services(
+                    &self.state,
+                    std::slice::from_ref(&name),
+                    admit::Switch::RestartAlone,
+                    now,
+                );
+                self.ask("attempts ended", made)?;
+            }
             let stands = (self.state.service(service.id)).and_then(|s| s.update.as_ref().map(|u| u.state));
             let steer = match stands {
                 Some(UpdateState::Canary) => Steer::Promote,
