@@ -209,7 +209,7 @@ impl<'a> ServiceView<'a> {
         if let ServiceMode::ReplicatedJob { completions, .. } = spec.mode
             && !self.awaits_run
         {
-            if completions == 0 && run.state == RunState::Failed {
+            if completions == 0 && run.state != RunState::Completed {
                 return ServiceStanding::Skipped;
             }
             // The number of completions was increased after the run ended, so the run continues.

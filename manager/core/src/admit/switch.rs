@@ -111,6 +111,9 @@ pub(super) fn decide(
                 if found.is_stopped {
                     start(&mut scratch, id, now)?;
                 }
+                if found.spec.schedule.is_none() {
+                    job::end_attempts(&mut scratch, found, now);
+                }
                 force_update(&mut scratch, found, now)?;
                 scratch.edit_service(id, |s| s.restart_version = Some(s.spec_version));
             }
