@@ -224,6 +224,29 @@ fn a_scaling_starts_no_old_version_on_data_that_it_has_left() {
 }
 
 #[test]
+fn a_scaling_gives_a_writer_no_older_version_than_a_replaced_update_has_started() {
+    for (mounts, wanted) in [(vec![volume("data", None)], "b"), (Vec::new(), "a")] {
+        let mut web = spec("a", 1);
+        web.task.container.mounts = mounts;
+        let mut sim = with(1, web);
+        sim.update(image("b"));
+        sim.run(3);
+        steer(&mut sim, Steer::Pause);
+        sim.update(image("missing"));
+        sim.run(10);
+        assert_eq!(
+            (sim.images(), sim.rollout()),
+            (vec!["b"], Some(UpdateState::Paused))
+        );
+        sim.scale(2);
+        sim.settle();
+        let tasks = sim.tasks("web");
+        let added = tasks.iter().find(|t| t.slot == SlotKey::Replica(2)).unwrap();
+        assert_eq!(added.spec.container.image, wanted);
+    }
+}
+
+#[test]
 fn scaling_down_in_a_rollout_keeps_one_task_that_serves() {
     let mut sim = with(1, spec("a", 3));
     sim.update(image("unready"));

@@ -50,7 +50,8 @@ impl<'a> NextSpec<'a> {
     /// The spec and its number; `None` if the slot waits for the rollout.
     ///
     /// A slot keeps the spec of its `last` task, unless a rollback is taking that back. A new slot gets the present spec. While the
-    /// rollout stands, the slots that came with it wait, and those of a separate scaling get the spec that still serves (trap D4).
+    /// rollout stands, the slots that came with it wait, and those of a separate scaling get the spec that still serves (trap D4). A writer
+    /// gets the newest earlier spec that has started.
     pub(super) fn take(
         &mut self,
         scratch: &mut Scratch,
@@ -73,18 +74,24 @@ impl<'a> NextSpec<'a> {
             self.open = self.open.saturating_sub(1);
             return present(scratch);
         };
-        if is_added(service, slot) {
+        if is_added {
             return None;
         }
-        if has_left_its_data(scratch, service) {
-            return present(scratch);
+        if !written_places(&service.spec).is_empty() {
+            // A newer version may have upgraded the data. After a scaling to 0, no task tells whether it has.
+            let older = || {
+                scratch
+                    .tasks_of_service(service.id)
+                    .filter(|t| !service.is_current(t))
+            };
+            if !older().any(|t| t.is_live()) {
+                return present(scratch);
+            }
+            let started = older().filter(|t| t.spec_version > service.previous_number() && t.has_started());
+            if let Some(task) = started.max_by_key(|t| t.spec_version) {
+                return Some((task.spec.clone(), task.spec_version));
+            }
         }
         Some((scratch.parts_of(previous).0, service.previous_number()))
     }
-}
-
-/// Whether the earlier spec of a writer serves no more. The new one may have upgraded its data, and a scaling to 0 leaves no task that tells.
-fn has_left_its_data(state: &State, service: &Service) -> bool {
-    let mut tasks = state.tasks_of_service(service.id);
-    !written_places(&service.spec).is_empty() && !tasks.any(|t| t.is_live() && !service.is_current(t))
 }
