@@ -247,6 +247,27 @@ fn a_scaling_gives_a_writer_no_older_version_than_a_replaced_update_has_started(
 }
 
 #[test]
+fn a_drain_keeps_the_last_old_task_while_a_new_one_is_watched() {
+    for (next, moves) in [("brief", false), ("b", true)] {
+        let mut web = spec("a", 2);
+        web.update.is_stop_first_explicit = true;
+        let mut sim = with(2, web);
+        sim.update(image(next));
+        sim.run(2);
+        assert_eq!(sim.images(), [next, "a"]);
+        sim.node_spec(2, |n| n.availability = Availability::Drain);
+        sim.run(1);
+        assert!(
+            why(&sim).contains("when web.1 has passed its watch"),
+            "{}",
+            why(&sim)
+        );
+        sim.run(14);
+        assert_eq!((!sim.nodes().contains(&2), sim.fewest), (moves, 1), "{next}");
+    }
+}
+
+#[test]
 fn scaling_down_in_a_rollout_keeps_one_task_that_serves() {
     let mut sim = with(1, spec("a", 3));
     sim.update(image("unready"));

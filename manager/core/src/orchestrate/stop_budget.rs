@@ -10,7 +10,9 @@ use model::object::{NodeState, Service, SlotKey, Task, TaskLoss};
 use model::spec::UpdateConfig;
 use model::task_state::TaskState;
 
+use super::begun::of_rollout;
 use super::restart::{Restart, ended_by_itself, ran_well, restart_after};
+use super::rollout_failures::watched_since;
 use super::{by_slot, port_wait, wanted_slots};
 use crate::state::{State, members, volumes};
 
@@ -107,7 +109,15 @@ impl<'a> StopBudget<'a> {
 
     /// Why a task must not stop now, with the way out.
     pub(crate) fn refusal(&mut self, state: &State, task: &Task) -> Option<String> {
-        let other = match self.awaited(state, task)? {
+        let slot = self.awaited(state, task)?;
+        let mut others = state.tasks_of_slot(task.service, slot);
+        let is_watched = others.any(|t| self.watched_until(state, t).is_some());
+        let goal = if is_watched {
+            "has passed its watch"
+        } else {
+            "is ready"
+        };
+        let other = match slot {
             SlotKey::Replica(number) => format!("{}.{number}", task.service_name),
             SlotKey::Node(node) => format!("the task on {}", volumes::host_name(state, node)),
         };
@@ -122,7 +132,7 @@ impl<'a> StopBudget<'a> {
             "raise max_unavailable".to_owned()
         };
         Some(format!(
-            "{} stops only when {other} is ready: wait for that task, or repair it; if the service can do without both, {way_out}",
+            "{} stops only when {other} {goal}: wait for that task, or repair it; if the service can do without both, {way_out}",
             task.name()
         ))
     }
@@ -153,7 +163,7 @@ impl<'a> StopBudget<'a> {
         serving.map(|t| t.id).eq([task.id])
     }
 
-    /// The end of a short time in which a ready task does not count yet: it has to listen, or its host has just returned.
+    /// The end of a short time in which a ready task does not count yet: it has to listen or to pass its watch, or its host has just returned.
     fn doubted_until(&self, state: &State, task: &Task) -> Option<Timestamp> {
         let node = task
             .node
@@ -162,7 +172,18 @@ impl<'a> StopBudget<'a> {
         let reported_by = node
             .map(|n| n.meta.updated_at + RETURN_TIME)
             .filter(|at| *at > self.now);
-        reported_by.or_else(|| port_wait::ends_at(state, self.service, task, self.now))
+        reported_by
+            .or_else(|| port_wait::ends_at(state, self.service, task, self.now))
+            .or_else(|| self.watched_until(state, task))
+    }
+
+    /// The end of the watch of a new task. The rollout itself follows its pace instead.
+    fn watched_until(&self, state: &State, task: &Task) -> Option<Timestamp> {
+        let (service, config) = (self.service, self.service.rollout_config());
+        let is_new = !self.is_of_rollout && service.is_between_specs() && of_rollout(service, task);
+        (is_new && self.serves(state, task))
+            .then(|| watched_since(service, config, task) + config.monitor_or_default())
+            .filter(|at| *at > self.now)
     }
 
     /// The last change of the node, for a task that was ready when its daemon became silent.
