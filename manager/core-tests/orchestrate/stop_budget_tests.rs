@@ -268,6 +268,27 @@ fn a_drain_keeps_the_last_old_task_while_a_new_one_is_watched() {
 }
 
 #[test]
+fn replicas_that_share_a_host_spread_when_they_change_together() {
+    for order in [UpdateOrder::StartFirst, UpdateOrder::StopFirst] {
+        let mut sim = Sim::new(2);
+        sim.node_spec(2, |n| n.availability = Availability::Pause);
+        let mut web = spec("a", 2);
+        (web.update.order, web.update.parallelism) = (order, 2);
+        sim.create(web);
+        sim.node_spec(2, |n| n.availability = Availability::Active);
+        for next in ["b", "c"] {
+            sim.update(image(next));
+            sim.run(15);
+            assert_eq!(
+                (sim.images(), sim.nodes()),
+                (vec![next; 2], vec![1, 2]),
+                "{order:?}"
+            );
+        }
+    }
+}
+
+#[test]
 fn scaling_down_in_a_rollout_keeps_one_task_that_serves() {
     let mut sim = with(1, spec("a", 3));
     sim.update(image("unready"));

@@ -557,8 +557,8 @@ fn candidates<'a>(state: &'a State, task: &Task) -> impl Iterator<Item = &'a Arc
 /// places tasks.
 struct ServiceLoad {
     tasks: BTreeMap<NodeId, usize>,
-    /// Number of live tasks for each pair of slot and node. While a task is being replaced, its slot has two.
-    slots: BTreeMap<(SlotKey, NodeId), usize>,
+    /// The node of each slot's newest live task. An older one is about to stop, so it does not count.
+    slots: BTreeMap<SlotKey, NodeId>,
     failures: BTreeMap<(u64, NodeId), usize>,
     /// Slots in which a task with a volume got a node. It may have ended.
     used_slots: BTreeSet<SlotKey>,
@@ -572,12 +572,16 @@ impl ServiceLoad {
             failures: BTreeMap::new(),
             used_slots: BTreeSet::new(),
         };
+        let mut newest = None;
         for task in state.tasks_of_service(service) {
             let Some(node) = task.node else { continue };
             if volumes::on_disk(&task.spec).next().is_some() {
                 load.used_slots.insert(task.slot);
             }
-            if task.is_live() {
+            // The tasks are ordered by slot.
+            let age = Some((task.slot, task.meta.created_at));
+            if task.is_live() && age >= newest {
+                newest = age;
                 load.put(task.slot, node);
             }
             let failed = matches!(task.status.state, TaskState::Failed | TaskState::Rejected);
@@ -591,13 +595,14 @@ impl ServiceLoad {
 
     fn put(&mut self, slot: SlotKey, node: NodeId) {
         *self.tasks.entry(node).or_default() += 1;
-        *self.slots.entry((slot, node)).or_default() += 1;
+        if let Some(earlier) = self.slots.insert(slot, node) {
+            self.tasks.entry(earlier).and_modify(|count| *count -= 1);
+        }
     }
 
     /// Whether a slot has a live task on any node.
     fn has(&self, slot: SlotKey) -> bool {
-        let all = (slot, NodeId(0))..=(slot, NodeId(u128::MAX));
-        self.slots.range(all).next().is_some()
+        self.slots.contains_key(&slot)
     }
 
     /// Nodes on which the service has live tasks or recent failures.
@@ -610,7 +615,7 @@ impl ServiceLoad {
     /// Number of live tasks on a node, without those of this slot. The task that is being replaced does not count,
     /// because it must not push its successor to another node.
     fn others(&self, slot: SlotKey, node: NodeId) -> usize {
-        let own = self.slots.get(&(slot, node)).copied().unwrap_or(0);
+        let own = usize::from(self.slots.get(&slot) == Some(&node));
         self.tasks.get(&node).copied().unwrap_or(0) - own
     }
 
