@@ -233,7 +233,7 @@ classify! {
     types::Task {
         id, meta, service, service_name, slot, spec, spec_version, node, desired, run_at_ms, status, addresses, host_ports,
         running_at_ms, ended_at_ms, fence, iteration, granted, moving, unready_at_ms, crashed_at_ms, service_labels, volumes, loss, spec_of,
-        was_lost, must_pass_check, keeps_files, files_from, stop_grace_ns, missing_since_ms
+        was_lost, is_surplus, must_pass_check, keeps_files, files_from, stop_grace_ns, missing_since_ms
     }
     types::TaskStatus { state, at_ms, message, error, container, unready, activity, preempted_by, message_output: nothing, error_output: nothing }
     types::ServiceSlot { service, slot }

@@ -345,11 +345,11 @@ impl Service {
 impl Service {
     /// Returns the number of running and ready tasks, and the wanted number of tasks. For a replicated service, the
     /// wanted number is the number of replicas; for a global service, the number of nodes with a task; for a job, the
-    /// number of parallel tasks.
+    /// number of parallel tasks. A [surplus task](Task::is_surplus) does not count.
     pub fn count<'a>(&self, tasks: impl IntoIterator<Item = &'a Task>) -> (usize, usize) {
         let (mut running, mut slots) = (0, BTreeSet::new());
         for task in tasks {
-            let up = task.desired == DesiredState::Running && task.is_ready();
+            let up = task.desired == DesiredState::Running && task.is_ready() && !task.is_surplus;
             running += usize::from(up);
             if self.spec.mode.is_global()
                 && task.desired.is_live()

@@ -80,6 +80,8 @@ pub struct Task {
     pub loss: TaskLoss,
     /// Whether the task has ever been lost with its node.
     pub was_lost: bool,
+    /// Whether a scaling down has removed the slot of the task. It serves until a remaining replica takes over, and counts as no replica.
+    pub is_surplus: bool,
     /// Whether the task replaces one whose health check has passed. Then a check without its program is a failure.
     pub must_pass_check: bool,
     /// Whether the files of the container stay after its stop, for the next task of the slot.
@@ -132,6 +134,7 @@ impl Default for Task {
             volumes: Vec::new(),
             loss: TaskLoss::None,
             was_lost: false,
+            is_surplus: false,
             must_pass_check: false,
             keeps_files: false,
             files_from: None,

@@ -70,7 +70,7 @@ checked_messages! {
 
     t: m::Task, w::Task {
         id, meta, service, service_name, service_labels, slot, spec, spec_version, node, desired, status, addresses,
-        host_ports, fence, iteration, granted, volumes, moving, loss, was_lost, must_pass_check, keeps_files, files_from;
+        host_ports, fence, iteration, granted, volumes, moving, loss, was_lost, is_surplus, must_pass_check, keeps_files, files_from;
         run_at: run_at_ms, running_at: running_at_ms, unready_at: unready_at_ms, crashed_at: crashed_at_ms, ended_at: ended_at_ms,
         stop_grace: stop_grace_ns, missing_since: missing_since_ms
     }
