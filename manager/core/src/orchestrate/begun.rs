@@ -16,13 +16,9 @@ pub(super) fn of_rollout(service: &Service, task: &Task) -> bool {
     task.spec_version == service.spec_version
 }
 
-/// Whether a slot has come with the incomplete update.
-pub(super) fn is_added(service: &Service, slot: SlotKey) -> bool {
-    let before = service
-        .previous_spec
-        .as_ref()
-        .and_then(|spec| spec.mode.replicas());
-    service.is_growing() && before.is_some_and(|last| slot > SlotKey::Replica(last))
+/// Whether the slot with these tasks has come with the incomplete update.
+pub(super) fn is_added(service: &Service, tasks: &SlotTasks) -> bool {
+    service.is_growing() && tasks.iter().all(|t| t.spec_version > service.previous_number())
 }
 
 /// The earliest time from which the deadline of a slot counts. A wait for a volume is not the fault of the new spec, so the deadlines

@@ -728,7 +728,7 @@ fn begin(
     };
     let (mut progress, awaited) = (progress.clone(), slot_order::awaited(slots));
     for (slot, own) in &mut progress {
-        let is_passed = service.ignores_budget() && is_added(service, *slot);
+        let is_passed = service.ignores_budget() && is_added(service, &slots[slot]);
         if *own == SlotProgress::Changing && (is_passed || is_held(scratch, &slots[slot])) {
             // The slot for which this one waits may need its turn.
             *own = SlotProgress::Old;
