@@ -302,28 +302,6 @@ fn scaling_down_in_a_rollout_keeps_one_task_that_serves() {
 }
 
 #[test]
-fn scaling_down_keeps_one_task_that_serves_until_a_remaining_one_does() {
-    for (mount, running) in [(None, 1), (Some(""), 1), (Some("shared"), 0)] {
-        let mut web = spec("fates:uaa", 3);
-        web.task
-            .container
-            .mounts
-            .extend(mount.map(|name| model::spec::Mount {
-                target: "/data".into(),
-                ..volume(name, None)
-            }));
-        let mut sim = with(1, web);
-        sim.scale(1);
-        sim.run(30);
-        assert_eq!(sim.running().len(), running, "{mount:?}");
-        sim.update(image("b"));
-        sim.run(30);
-        let slots = Vec::from_iter(sim.running().iter().map(|t| t.slot));
-        assert_eq!(slots, [SlotKey::Replica(1)], "{mount:?}");
-    }
-}
-
-#[test]
 fn an_update_to_fewer_replicas_leaves_a_gap_only_if_its_settings_ask_for_one() {
     for (name, replicas, parallelism, unavailable, is_written, fewest) in [
         ("the defaults", 1, 1, "", false, 1),
@@ -332,7 +310,7 @@ fn an_update_to_fewer_replicas_leaves_a_gap_only_if_its_settings_ask_for_one() {
         ("all at once", 2, 0, "", false, 0),
         ("down to max_unavailable", 1, 1, "1", false, 1),
         ("Recreate", 2, 1, "100%", false, 0),
-        ("a written order", 1, 1, "", true, 0),
+        ("a written order", 1, 1, "", true, 1),
     ] {
         let mut sim = with(2, spec("a", 4));
         sim.update(|web| {

@@ -418,7 +418,7 @@ impl Sim {
             .collect()
     }
 
-    fn slots(&self) -> Vec<u32> {
+    pub(super) fn slots(&self) -> Vec<u32> {
         let mut slots: Vec<u32> = self
             .running()
             .iter()

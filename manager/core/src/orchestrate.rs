@@ -25,6 +25,7 @@ mod rollout_config;
 mod rollout_failures;
 mod route_handover;
 pub(crate) mod route_ports;
+mod scale_down;
 pub mod shortfall;
 pub(crate) mod sleep;
 mod slot_order;
@@ -39,8 +40,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use model::ids::IdSource;
-use model::object::{Meta, Object, Service, SlotKey, Task, TaskLoss, TaskStatus};
-use model::spec::{Life, ServiceMode, ServiceSpec, SlotOrder, TaskSpec};
+use model::object::{Meta, Object, Service, SlotKey, Task, TaskStatus};
+use model::spec::{Life, ServiceMode, ServiceSpec, TaskSpec};
 use model::task_state::{DesiredState, TaskState};
 use model::{ServiceId, TaskId, Timestamp, template};
 
@@ -111,6 +112,8 @@ fn drive(
         return stop_all(scratch, id, now).into_iter().chain(wake.at).min();
     }
     let is_shut_out = leave::for_handover(scratch, &service, now, ids);
+    // A drain must know which tasks remain.
+    let are_closed = scale_down::drive(scratch, &service, now, &mut wake);
     let handing_over = leave::enforce(scratch, &service, now, &mut wake);
     if service.spec.mode.is_job() {
         job::drive(scratch, id, now, ids, &mut wake);
@@ -121,7 +124,7 @@ fn drive(
         return wake.at;
     }
     let mut wanted = wanted_slots(scratch, &service);
-    let are_closed = close_slots(scratch, &service, &wanted, now);
+    close_node_slots(scratch, &service, &wanted);
     // The end of the handover changes the waiting tasks, so the service is reconciled again.
     if are_closed && !is_shut_out && scratch.has_room(id) {
         open_slots_for_rollout(scratch, &service, &wanted, now, ids, &mut wake);
@@ -133,8 +136,8 @@ fn drive(
     let replicas = service.spec.mode.replicas();
     let service = scratch.service(id).cloned().unwrap_or(service);
     if service.spec.mode.replicas() != replicas {
+        scale_down::drive(scratch, &service, now, &mut wake);
         wanted = wanted_slots(scratch, &service);
-        close_slots(scratch, &service, &wanted, now);
     }
     let leaving = leaving(scratch, id);
     fill_slots(scratch, &service, (&wanted, &leaving), now, ids, &mut wake);
@@ -210,21 +213,7 @@ pub(crate) fn wanted_slots(state: &State, service: &Service) -> Vec<SlotKey> {
     match service.spec.mode {
         // Jobs fill their slots run by run.
         ServiceMode::ReplicatedJob { .. } | ServiceMode::GlobalJob => Vec::new(),
-        ServiceMode::Replicated { .. } if service.is_asleep => Vec::new(),
-        ServiceMode::Replicated { replicas } => {
-            let slots = by_slot(state, service.id);
-            let open: Vec<u32> = slots
-                .keys()
-                .filter_map(|s| match s {
-                    SlotKey::Replica(n) => Some(*n),
-                    SlotKey::Node(_) => None,
-                })
-                .collect();
-            slots::keep(replicas, &open)
-                .into_iter()
-                .map(SlotKey::Replica)
-                .collect()
-        }
+        ServiceMode::Replicated { .. } => slots::wanted(service, &by_slot(state, service.id)),
         ServiceMode::Global => node::eligible(state, service)
             .into_iter()
             .map(SlotKey::Node)
@@ -232,69 +221,25 @@ pub(crate) fn wanted_slots(state: &State, service: &Service) -> Vec<SlotKey> {
     }
 }
 
-/// Ends the tasks of slots that the service does not need any more. For a replicated service, the history of these
-/// slots is deleted, too. Returns false while an ordered slot waits for the end of a higher one.
-fn close_slots(scratch: &mut Scratch, service: &Service, wanted: &[SlotKey], now: Timestamp) -> bool {
-    let replicated = matches!(service.spec.mode, ServiceMode::Replicated { .. });
-    let mut wanted: BTreeSet<SlotKey> = wanted.iter().copied().collect();
-    wanted.extend(last_serving_slot(scratch, service, &wanted, now));
-    let mut closed = 0;
-    for (slot, tasks) in by_slot(scratch, service.id).into_iter().rev() {
-        if wanted.contains(&slot) || !scratch.has_room(service.id) {
-            continue;
-        }
-        // A lost task holds only its own slot.
-        let closes_first =
-            |t: &Arc<Task>| t.slot > slot && is_leaving(scratch, t) && t.loss == TaskLoss::None;
-        if service.spec.slots.ordered == SlotOrder::All
-            && scratch.tasks_of_service(service.id).any(closes_first)
-        {
-            return false;
-        }
-        closed += 1;
+/// Ends the tasks of a global service on the nodes that do not need one any more.
+fn close_node_slots(scratch: &mut Scratch, service: &Service, wanted: &[SlotKey]) {
+    if !service.spec.mode.is_global() {
+        return;
+    }
+    let wanted = BTreeSet::from_iter(wanted);
+    for (slot, tasks) in by_slot(scratch, service.id) {
         // A global service keeps its task on a paused node. Tasks that ended on a removed node are history.
         // While a slot keeps a live task, a rollout would create the waiting successor again.
         let is_open = tasks.iter().any(|t| t.is_live() && node::keeps(scratch, t));
+        if wanted.contains(&slot) || is_open || !scratch.has_room(service.id) {
+            continue;
+        }
         for task in &tasks {
-            let want = if replicated {
-                DesiredState::Remove
-            } else if is_open || node::keeps(scratch, task) {
-                continue;
-            } else {
-                DesiredState::Shutdown
-            };
-            if task.desired < want {
-                scratch.edit_task(task.id, |t| t.desired = want);
+            if task.desired.is_live() && !node::keeps(scratch, task) {
+                scratch.edit_task(task.id, |t| t.desired = DesiredState::Shutdown);
             }
         }
     }
-    if replicated && closed > 0 && scratch.has_room(service.id) {
-        even_out::after_scaling_down(scratch, service, closed);
-    }
-    true
-}
-
-/// The lowest slot that serves, if a scaling down would close it. The slots that remain may all be not ready, or about to stop together
-/// in a rollout. They get its room if they need it.
-fn last_serving_slot(
-    state: &State,
-    service: &Service,
-    wanted: &BTreeSet<SlotKey>,
-    now: Timestamp,
-) -> Option<SlotKey> {
-    if service.spec.mode.is_global() || wanted.is_empty() {
-        return None;
-    }
-    let live = || state.tasks_of_service(service.id).filter(|t| t.fills_slot());
-    // A parallelism of 0 asks for the gap, whatever the number of replicas.
-    let stops_all = service.rollout_config().parallelism > 0 && recreate::stops_all(state, service);
-    let will_stop = |t: &Task| stops_all && wanted.contains(&t.slot) && !service.is_current(t);
-    let task = live().find(|t| !will_stop(t) && port_wait::is_up(state, service, t, now))?;
-    let stays = !wanted.contains(&task.slot)
-        && !recreate::has_phases(state, service)
-        && even_out::can_stand_in(service, &task.spec)
-        && !live().any(|t| wanted.contains(&t.slot) && t.lacks_node());
-    stays.then_some(task.slot)
 }
 
 /// Fills the new slots before an active rollout takes its step. So they are its first group.
@@ -378,7 +323,7 @@ fn fill_slot(
         Restart::NotBefore(_) => now,
     };
     let last = update::task_to_continue(scratch, service, tasks);
-    let Some((spec, version)) = specs.take(scratch, slot, last) else {
+    let Some((spec, version)) = specs.take(scratch, last) else {
         return;
     };
     let busy = leaving || tasks.iter().any(|t| may_have_process(scratch, t));
@@ -453,12 +398,7 @@ pub(crate) fn make_task(
     let id = TaskId::new(ids);
     let uses_labels = spec.containers().any(template::uses_labels)
         || model::compose_names::needs_labels(&service.spec)
-        || spec
-            .configs()
-            .any(|c| scratch.config(c.id).is_some_and(|config| config.spec.is_template))
-        || spec
-            .secrets()
-            .any(|s| scratch.secret(s.id).is_some_and(|secret| secret.spec.is_template));
+        || slots::has_template_files(scratch, &spec);
     let service_labels = uses_labels.then(|| scratch.parts_of(&service.spec).1);
     let must_pass_check = spec.life() == Life::Compose
         && spec_version == service.spec_version

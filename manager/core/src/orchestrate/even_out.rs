@@ -4,9 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::object::Service;
-use model::spec::{Life, MountKind, PlacementStrategy, Rebalance, RestartCondition, ServiceMode, TaskSpec};
-use model::{NodeId, ServiceId, template};
+use model::spec::{MountKind, PlacementStrategy, Rebalance, RestartCondition, ServiceMode, TaskSpec};
+use model::{NodeId, ServiceId};
 
+use super::slots::has_identity;
 use crate::schedule::{self, filter};
 use crate::state::{Scratch, State};
 
@@ -39,28 +40,21 @@ pub(crate) fn mark_moves(scratch: &mut Scratch) -> BTreeSet<ServiceId> {
     begun
 }
 
-/// Whether a task with this spec can move without a loss.
-fn is_interchangeable(service: &Service, task: &TaskSpec) -> bool {
-    can_stand_in(service, task)
+/// Whether a task with this spec can move without a loss. A task without restarts must not repeat its work.
+fn is_interchangeable(state: &State, service: &Service, task: &TaskSpec) -> bool {
+    !has_identity(state, service, task)
+        && !service.spec.leaves_first(task)
+        && task.restart.condition != RestartCondition::None
         && task
             .mounts()
             .all(|mount| mount.read_only || matches!(mount.kind, MountKind::Tmpfs(_)))
-}
-
-/// Whether a task with this spec can stand in for any other one of its service.
-pub(super) fn can_stand_in(service: &Service, task: &TaskSpec) -> bool {
-    // A container of Compose keeps its files, and a task without restarts must not repeat its work.
-    !service.spec.leaves_first(task)
-        && !task.containers().any(template::uses_slot)
-        && task.life() == Life::Swarm
-        && task.restart.condition != RestartCondition::None
 }
 
 /// Evens out interchangeable tasks after `closed` slots were scaled away. At most so many move, which gives the result of removing
 /// tasks from the fullest nodes.
 pub(super) fn after_scaling_down(scratch: &mut Scratch, service: &Service, closed: usize) {
     let task = &service.spec.task;
-    if is_interchangeable(service, task)
+    if is_interchangeable(scratch, service, task)
         && task.placement.strategy == PlacementStrategy::Spread
         && !service.is_between_specs()
         && is_uneven(scratch, service.id)

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use model::object::{Service, SlotKey, Task, UpdateState};
+use model::object::{Service, Task, UpdateState};
 use model::spec::TaskSpec;
 
-use super::begun::{begun, is_added};
+use super::begun::begun;
 use super::rollout_failures::canaries;
 use super::{by_slot, dependencies, recreate};
 use crate::stacks::way_back::written_places;
@@ -16,6 +16,8 @@ pub(super) struct NextSpec<'a> {
     service: &'a Service,
     /// Number of new slots that may still get the present spec.
     open: usize,
+    /// Number of new slots that have not come with the incomplete update.
+    earlier: usize,
     /// Whether new slots wait for the end of the old tasks.
     is_recreating: bool,
 }
@@ -40,9 +42,16 @@ impl<'a> NextSpec<'a> {
                     None => usize::MAX,
                 },
             });
+        let before = service.previous_spec.as_ref().filter(|_| service.is_growing());
+        let earlier = before
+            .and_then(|spec| spec.mode.replicas())
+            .map_or(usize::MAX, |before| {
+                (before as usize).saturating_sub(by_slot(state, service.id).len())
+            });
         Self {
             service,
             open,
+            earlier,
             is_recreating: open == usize::MAX && recreate::holds_new_slots(state, service),
         }
     }
@@ -55,7 +64,6 @@ impl<'a> NextSpec<'a> {
     pub(super) fn take(
         &mut self,
         scratch: &mut Scratch,
-        slot: SlotKey,
         last: Option<&Task>,
     ) -> Option<(Arc<TaskSpec>, u64)> {
         let service = self.service;
@@ -69,6 +77,8 @@ impl<'a> NextSpec<'a> {
         if self.is_recreating {
             return None;
         }
+        let is_added = self.earlier == 0;
+        self.earlier = self.earlier.saturating_sub(1);
         let previous = service.previous_spec.as_ref().filter(|_| self.open == 0);
         let Some(previous) = previous else {
             self.open = self.open.saturating_sub(1);

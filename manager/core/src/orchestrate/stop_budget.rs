@@ -76,7 +76,9 @@ impl<'a> StopBudget<'a> {
         }
         let count = self.counted(state);
         let others = count.missing.len() - usize::from(count.missing.contains_key(&task.slot));
-        let is_spent = count.wanted.contains(&task.slot) && others as u64 >= count.allowed;
+        // A surplus task runs only because no other one serves.
+        let is_spent =
+            task.is_surplus || (count.wanted.contains(&task.slot) && others as u64 >= count.allowed);
         count
             .missing
             .keys()
@@ -255,7 +257,7 @@ impl<'a> StopBudget<'a> {
 }
 
 /// Whether a slot lacks a node, or its restart policy allows no further task.
-fn cannot_start(service: &Service, tasks: &[Arc<Task>]) -> bool {
+pub(super) fn cannot_start(service: &Service, tasks: &[Arc<Task>]) -> bool {
     let mut wanted = tasks.iter().filter(|t| t.fills_slot()).peekable();
     if wanted.peek().is_some() {
         return wanted.all(|t| t.lacks_node());

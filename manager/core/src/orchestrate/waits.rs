@@ -7,7 +7,7 @@ use model::spec::UpdateOrder;
 
 use super::rollout_config::config_of;
 use super::stop_budget::StopBudget;
-use super::{by_slot, leave, port_wait, recreate, slot_order};
+use super::{by_slot, leave, port_wait, recreate, scale_down, slot_order};
 use crate::state::State;
 use crate::state::volumes::node_argument;
 
@@ -58,6 +58,7 @@ pub(super) fn all(state: &State, service: &Service) -> impl Iterator<Item = Stri
         of_ports,
         recreate::reason,
         of_new_slots,
+        scale_down::reason,
     ]
     .into_iter()
     .filter_map(|find| find(state, service))

@@ -103,7 +103,9 @@ fn refusal(service: &Service, writers: &Writers<'_>, task: &Task, source: &str) 
         .filter_map(asked_with)
         .fold(most, usize::max);
     // A slot that is being scaled away has shared this mount at the user's request.
-    let counts = |(other, own): &&(&Task, &str)| other.desired != DesiredState::Remove || *own != source;
+    let counts = |(other, own): &&(&Task, &str)| {
+        (other.desired != DesiredState::Remove && !other.is_surplus) || *own != source
+    };
     let others = slots.iter().filter(|(slot, _)| **slot != task.slot);
     if let Some((other, _)) = others
         .filter_map(|(_, tasks)| tasks.iter().find(counts))

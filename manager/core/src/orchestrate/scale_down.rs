@@ -1,0 +1,172 @@
+//! Removes the slots that a replicated service has too many: first those that do not serve, then the highest. One removed task goes on
+//! while no remaining replica can take over.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use model::Timestamp;
+use model::object::{Service, SlotKey, Task, TaskLoss};
+use model::spec::SlotOrder;
+use model::task_state::DesiredState;
+
+use super::stop_budget::{StopBudget, cannot_start, missing_since};
+use super::{SlotTasks, Wake, by_slot, even_out, is_leaving, leave, recreate, slots};
+use crate::state::{Scratch, State, members, volumes};
+
+/// The use of a slot for its service. A scaling down keeps the greatest.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Usefulness {
+    /// Whether no rollout or move is about to stop its task before the successor starts.
+    stays: bool,
+    /// Whether it has a ready task, or has done its work.
+    serves: bool,
+}
+
+impl Usefulness {
+    fn of(state: &State, service: &Service, tasks: &SlotTasks, now: Timestamp) -> Self {
+        let is_outdated = |t: &Task| !service.is_current(t) && recreate::stops_all(state, service);
+        // All writers of a volume stop together for its move, so none of them can cover for another.
+        let moves = |t: &Task| {
+            service.spec.leaves_first(&t.spec)
+                && (t.moving > 0 || leave::must_leave(state, t))
+                && !volumes::waits_for_move(state, t)
+        };
+        let budget = StopBudget::for_move(service, now);
+        Self {
+            stays: !tasks.iter().any(|t| t.is_live() && (is_outdated(t) || moves(t))),
+            serves: tasks.iter().any(|t| budget.serves(state, t))
+                || tasks.last().is_some_and(|t| t.is_done() && service.is_current(t)),
+        }
+    }
+}
+
+/// Ends the tasks of the surplus slots, and deletes their history. Returns false while an ordered slot waits for the end of a higher one.
+pub(super) fn drive(scratch: &mut Scratch, service: &Service, now: Timestamp, wake: &mut Wake) -> bool {
+    if service.spec.mode.replicas().is_none() {
+        return true;
+    }
+    let mut surplus = by_slot(scratch, service.id);
+    let mut kept = Vec::new();
+    for slot in remaining(scratch, service, &surplus, now) {
+        kept.push(surplus.remove(&slot).unwrap_or_default());
+    }
+    // A scaling up may have opened a surplus slot again.
+    kept.iter().for_each(|tasks| mark(scratch, tasks, false));
+    if let Some(slot) = stand_in(scratch, service, &surplus, now)
+        && needs_stand_in(scratch, service, &kept, now, wake)
+    {
+        mark(scratch, &surplus.remove(&slot).unwrap_or_default(), true);
+    }
+    for (slot, tasks) in surplus.iter().rev() {
+        // A lost task holds only its own slot.
+        let closes_first =
+            |t: &Arc<Task>| t.slot > *slot && is_leaving(scratch, t) && t.loss == TaskLoss::None;
+        let is_ordered = service.spec.slots.ordered == SlotOrder::All;
+        if (is_ordered && scratch.tasks_of_service(service.id).any(closes_first))
+            || !scratch.has_room(service.id)
+        {
+            return false;
+        }
+        for task in tasks {
+            scratch.edit_task(task.id, |t| t.desired = DesiredState::Remove);
+        }
+    }
+    if !surplus.is_empty() && scratch.has_room(service.id) {
+        even_out::after_scaling_down(scratch, service, surplus.len());
+    }
+    true
+}
+
+/// The slots that remain: the most useful ones, or the lowest ones if slots have an identity.
+fn remaining(
+    state: &State,
+    service: &Service,
+    present: &BTreeMap<SlotKey, SlotTasks>,
+    now: Timestamp,
+) -> Vec<SlotKey> {
+    let has_identity = || {
+        let specs = BTreeMap::from_iter(present.values().flatten().map(|t| (t.spec_version, &*t.spec)));
+        let mut specs = specs.into_values().chain([&service.spec.task]);
+        specs.any(|spec| slots::has_identity(state, service, spec))
+    };
+    let mut ranked = Vec::from_iter(present);
+    if present.len() > service.spec.mode.replicas().unwrap_or(0) as usize && !has_identity() {
+        ranked.sort_by_cached_key(|(_, tasks)| Reverse(Usefulness::of(state, service, tasks, now)));
+    }
+    slots::wanted(service, ranked)
+}
+
+/// The surplus slot that could serve for the remaining ones. Once chosen, it outlasts a failed readiness check.
+fn stand_in(
+    state: &State,
+    service: &Service,
+    surplus: &BTreeMap<SlotKey, SlotTasks>,
+    now: Timestamp,
+) -> Option<SlotKey> {
+    let budget = StopBudget::for_move(service, now);
+    let is_fit =
+        |t: &Arc<Task>| budget.serves(state, t) || (t.is_surplus && t.fills_slot() && t.is_running());
+    let (slot, _) = (surplus.iter())
+        .find(|(_, tasks)| tasks.iter().any(is_fit) && !members::is_member(state, service, tasks))?;
+    Some(*slot)
+}
+
+/// Whether the service would have no ready task with the `kept` slots alone, and waits for one of them.
+fn needs_stand_in(
+    state: &State,
+    service: &Service,
+    kept: &[SlotTasks],
+    now: Timestamp,
+    wake: &mut Wake,
+) -> bool {
+    const ANY_SLOTS: u64 = u32::MAX as u64;
+    let takes_over = |tasks: &SlotTasks| {
+        let own = Usefulness::of(state, service, tasks, now);
+        own.stays && own.serves
+    };
+    let may_need_room = |t: &Arc<Task>| t.fills_slot() && t.lacks_node();
+    if kept.is_empty()
+        || service
+            .spec
+            .slots
+            .missing_max(service.rollout_config(), ANY_SLOTS)
+            >= ANY_SLOTS
+        || kept.iter().any(takes_over)
+        || kept.iter().flatten().any(may_need_room)
+    {
+        return false;
+    }
+    // A rollout has a deadline of its own. If it fails, the surplus task is all that serves.
+    if service.is_between_specs() {
+        return !service.ignores_budget();
+    }
+    let deadline = service.spec.update.progress_deadline;
+    let awaited = kept.iter().filter(|tasks| !cannot_start(service, tasks));
+    let end = awaited
+        .map(|tasks| missing_since(tasks).unwrap_or(now) + deadline)
+        .max();
+    wake.at_some(end.filter(|at| *at > now));
+    end.is_some_and(|at| at > now || deadline.is_zero())
+}
+
+fn mark(scratch: &mut Scratch, tasks: &SlotTasks, is_surplus: bool) {
+    for task in tasks.iter().filter(|t| t.is_surplus != is_surplus) {
+        scratch.edit_task(task.id, |t| t.is_surplus = is_surplus);
+    }
+}
+
+/// Why a surplus task still runs, with the way out.
+pub(super) fn reason(state: &State, service: &Service) -> Option<String> {
+    let mut tasks = state.tasks_of_service(service.id);
+    let task = tasks.find(|t| t.is_surplus && t.is_live())?.name();
+    let name = &service.spec.name;
+    let way_out = if service.is_between_specs() {
+        format!("run `rswarm service resume --ignore-budget {name}`")
+    } else {
+        format!("run `rswarm service scale {name}=0`, and scale up again")
+    };
+    Some(format!(
+        "{task} is scaled away, but serves until a remaining replica takes over: wait for that replica, or repair it; if it cannot get ready beside {task}, {way_out}"
+    ))
+}
