@@ -82,7 +82,10 @@ fn has_no_other_version(seen: &Seen<'_>, service: &Service, slot: SlotKey) -> bo
         .previous_spec
         .as_ref()
         .and_then(|spec| spec.mode.replicas());
-    let is_added = service.is_growing() && before.is_some_and(|last| slot > SlotKey::Replica(last));
+    let open = seen.before.tasks_of_service(service.id);
+    let open = BTreeSet::from_iter(open.filter(|t| t.desired != DesiredState::Remove).map(|t| t.slot));
+    let is_added = service.is_growing()
+        && before.is_some_and(|last| slot > SlotKey::Replica(last) || open.len() >= last as usize);
     let mut tasks = seen.after.tasks_of_service(service.id);
     !is_added
         && service.spec.task.mounts().any(Mount::is_shared_and_writable)

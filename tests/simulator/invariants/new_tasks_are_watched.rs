@@ -75,9 +75,8 @@ fn watched_slots(seen: &Seen<'_>, service: &Service, watch: Duration, deadline: 
             && after.is_some_and(|u| u.failed_slots.contains(&task.slot))
     };
     // A slot that was scaled away may still serve, but is no part of the rollout.
-    let last = service.spec.mode.replicas().map(SlotKey::Replica);
     (seen.after.tasks_of_service(service.id))
-        .filter(|t| last.is_none_or(|last| t.slot <= last))
+        .filter(|t| !t.is_surplus)
         .filter(|t| is_new(service, t) && t.is_live() && t.is_ready())
         .filter(|t| t.running_at.is_some_and(|at| at + watch > seen.entry.now))
         .filter(|t| is_alone(t) && !is_late(t))

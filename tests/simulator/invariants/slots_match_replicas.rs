@@ -1,11 +1,11 @@
 //! When the leader has no more changes to plan, no service has running or starting tasks in more slots than it has
-//! replicas (I22).
+//! replicas (I22). One further slot may serve while no other one can.
 
 use std::collections::BTreeSet;
 
 use manager_core::State;
-use model::object::{Listening, SlotKey, Task};
-use model::spec::{Life, RestartCondition, ServiceMode, SlotOrder};
+use model::object::{Listening, Task};
+use model::spec::{ServiceMode, SlotOrder};
 use model::task_state::DesiredState;
 
 pub(super) fn check(state: &State) -> Result<(), String> {
@@ -24,25 +24,22 @@ pub(super) fn check(state: &State) -> Result<(), String> {
                 .any(|t| t.desired == DesiredState::Remove && !t.status.state.is_terminal());
         // The last task that serves stays until a remaining slot is ready.
         let listens = |t: &Task| Listening::of(t).is_none_or(|ports| !ports.declared.is_empty());
-        let serves =
-            |t: &Task| t.slot <= SlotKey::Replica(replicas) && t.fills_slot() && t.is_ready() && listens(t);
+        let serves = |t: &Task| !t.is_surplus && t.fills_slot() && t.is_ready() && listens(t);
         // Old tasks that the rollout replaces in one group cannot take over.
         let config = service
             .spec
             .slots
             .applied_to(service.rollout_config(), replicas.into());
         let is_one_group = !service.rollout_waits() && config.parallelism >= replicas;
-        let stays = |t: &Task| !is_one_group || service.is_current(t);
-        // A task with an identity or with data is no substitute for another one.
-        let can_stand_in = |t: &Task| {
-            t.is_live()
-                && !service.spec.leaves_first(&t.spec)
-                && t.spec.life() == Life::Swarm
-                && t.spec.restart.condition != RestartCondition::None
+        let moves = |t: &Task| {
+            service.spec.leaves_first(&t.spec)
+                && (t.moving > 0 || t.node.is_some_and(|node| super::must_leave(state, node, t)))
         };
+        let stays = |t: &Task| (!is_one_group || service.is_current(t)) && !moves(t);
         let is_bridged = replicas > 0
-            && !service.spec.mode.is_job()
-            && state.tasks_of_service(service.id).any(|t| can_stand_in(t))
+            && state
+                .tasks_of_service(service.id)
+                .any(|t| t.is_live() && t.is_surplus)
             && !state.tasks_of_service(service.id).any(|t| serves(t) && stays(t));
         if slots.len() > replicas as usize + usize::from(is_bridged) && !waits {
             let name = &service.spec.name;

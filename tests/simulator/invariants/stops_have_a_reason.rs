@@ -65,7 +65,9 @@ fn slot_goes(seen: &Seen<'_>, service: &Service, task: &Task) -> bool {
     let constraints = &service.spec.task.placement.constraints;
     let closed = match service.spec.mode {
         ServiceMode::Replicated { replicas } => {
-            slots.len() > replicas as usize || seen.before.service(service.id).is_some_and(|s| s.is_asleep)
+            slots.len() > replicas as usize
+                || task.is_surplus
+                || seen.before.service(service.id).is_some_and(|s| s.is_asleep)
         }
         ServiceMode::Global => task
             .node

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use model::object::SlotKey;
+use model::task_state::DesiredState;
 use model::{NodeId, TaskId};
 
 use super::operations::{Shape, User, replicas, service, volume_of};
@@ -32,9 +33,18 @@ fn wanted(cluster: &Cluster, user: &User) -> BTreeSet<SlotKey> {
     if user.shape == Shape::Global {
         return user.open_nodes(cluster).map(SlotKey::Node).collect();
     }
-    (1..=replicas(&service(cluster).spec))
-        .map(SlotKey::Replica)
-        .collect()
+    let (service, replicas) = (service(cluster), replicas(&service(cluster).spec));
+    // Only members must have the lowest numbers.
+    let tasks = cluster.state.tasks_of_service(service.id);
+    let open =
+        tasks.filter(|t| user.shape != Shape::Members && t.desired != DesiredState::Remove && !t.is_surplus);
+    let mut wanted = BTreeSet::new();
+    for slot in open.map(|t| t.slot).chain((1..=replicas).map(SlotKey::Replica)) {
+        if wanted.len() < replicas as usize {
+            wanted.insert(slot);
+        }
+    }
+    wanted
 }
 
 impl Promises {
@@ -120,7 +130,7 @@ impl Promises {
         // Scaling down is the user's stop, even if the slot is wanted again.
         let is_removed = |id: &TaskId| {
             let task = cluster.state.task(*id);
-            task.is_some_and(|t| t.desired == model::task_state::DesiredState::Remove)
+            task.is_some_and(|t| t.desired == DesiredState::Remove)
         };
         self.last_answers
             .retain(|slot, (id, _)| wanted.contains(slot) && !is_removed(id));
