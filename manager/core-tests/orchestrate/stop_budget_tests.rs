@@ -224,6 +224,71 @@ fn a_scaling_starts_no_old_version_on_data_that_it_has_left() {
 }
 
 #[test]
+fn a_scaling_gives_a_writer_no_older_version_than_a_replaced_update_has_started() {
+    for (mounts, wanted) in [(vec![volume("data", None)], "b"), (Vec::new(), "a")] {
+        let mut web = spec("a", 1);
+        web.task.container.mounts = mounts;
+        let mut sim = with(1, web);
+        sim.update(image("b"));
+        sim.run(3);
+        steer(&mut sim, Steer::Pause);
+        sim.update(image("missing"));
+        sim.run(10);
+        assert_eq!(
+            (sim.images(), sim.rollout()),
+            (vec!["b"], Some(UpdateState::Paused))
+        );
+        sim.scale(2);
+        sim.settle();
+        let tasks = sim.tasks("web");
+        let added = tasks.iter().find(|t| t.slot == SlotKey::Replica(2)).unwrap();
+        assert_eq!(added.spec.container.image, wanted);
+    }
+}
+
+#[test]
+fn a_drain_keeps_the_last_old_task_while_a_new_one_is_watched() {
+    for (next, moves) in [("brief", false), ("b", true)] {
+        let mut web = spec("a", 2);
+        web.update.is_stop_first_explicit = true;
+        let mut sim = with(2, web);
+        sim.update(image(next));
+        sim.run(2);
+        assert_eq!(sim.images(), [next, "a"]);
+        sim.node_spec(2, |n| n.availability = Availability::Drain);
+        sim.run(1);
+        assert!(
+            why(&sim).contains("when web.1 has passed its watch"),
+            "{}",
+            why(&sim)
+        );
+        sim.run(14);
+        assert_eq!((!sim.nodes().contains(&2), sim.fewest), (moves, 1), "{next}");
+    }
+}
+
+#[test]
+fn replicas_that_share_a_host_spread_when_they_change_together() {
+    for order in [UpdateOrder::StartFirst, UpdateOrder::StopFirst] {
+        let mut sim = Sim::new(2);
+        sim.node_spec(2, |n| n.availability = Availability::Pause);
+        let mut web = spec("a", 2);
+        (web.update.order, web.update.parallelism) = (order, 2);
+        sim.create(web);
+        sim.node_spec(2, |n| n.availability = Availability::Active);
+        for next in ["b", "c"] {
+            sim.update(image(next));
+            sim.run(15);
+            assert_eq!(
+                (sim.images(), sim.nodes()),
+                (vec![next; 2], vec![1, 2]),
+                "{order:?}"
+            );
+        }
+    }
+}
+
+#[test]
 fn scaling_down_in_a_rollout_keeps_one_task_that_serves() {
     let mut sim = with(1, spec("a", 3));
     sim.update(image("unready"));
@@ -237,28 +302,6 @@ fn scaling_down_in_a_rollout_keeps_one_task_that_serves() {
 }
 
 #[test]
-fn scaling_down_keeps_one_task_that_serves_until_a_remaining_one_does() {
-    for (mount, running) in [(None, 1), (Some(""), 1), (Some("shared"), 0)] {
-        let mut web = spec("fates:uaa", 3);
-        web.task
-            .container
-            .mounts
-            .extend(mount.map(|name| model::spec::Mount {
-                target: "/data".into(),
-                ..volume(name, None)
-            }));
-        let mut sim = with(1, web);
-        sim.scale(1);
-        sim.run(30);
-        assert_eq!(sim.running().len(), running, "{mount:?}");
-        sim.update(image("b"));
-        sim.run(30);
-        let slots = Vec::from_iter(sim.running().iter().map(|t| t.slot));
-        assert_eq!(slots, [SlotKey::Replica(1)], "{mount:?}");
-    }
-}
-
-#[test]
 fn an_update_to_fewer_replicas_leaves_a_gap_only_if_its_settings_ask_for_one() {
     for (name, replicas, parallelism, unavailable, is_written, fewest) in [
         ("the defaults", 1, 1, "", false, 1),
@@ -267,7 +310,7 @@ fn an_update_to_fewer_replicas_leaves_a_gap_only_if_its_settings_ask_for_one() {
         ("all at once", 2, 0, "", false, 0),
         ("down to max_unavailable", 1, 1, "1", false, 1),
         ("Recreate", 2, 1, "100%", false, 0),
-        ("a written order", 1, 1, "", true, 0),
+        ("a written order", 1, 1, "", true, 1),
     ] {
         let mut sim = with(2, spec("a", 4));
         sim.update(|web| {

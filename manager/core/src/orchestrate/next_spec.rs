@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use model::object::{Service, SlotKey, Task, UpdateState};
+use model::object::{Service, Task, UpdateState};
 use model::spec::TaskSpec;
 
-use super::begun::{begun, is_added};
+use super::begun::begun;
 use super::rollout_failures::canaries;
 use super::{by_slot, dependencies, ended_by_itself, recreate};
 use crate::stacks::way_back::written_places;
@@ -17,6 +17,8 @@ pub(super) struct NextSpec<'a> {
     service: &'a Service,
     /// Number of new slots that may still get the present spec.
     open: usize,
+    /// Number of new slots that have not come with the incomplete update.
+    earlier: usize,
     /// Whether new slots wait for the end of the old tasks.
     is_recreating: bool,
 }
@@ -41,9 +43,16 @@ impl<'a> NextSpec<'a> {
                     None => usize::MAX,
                 },
             });
+        let before = service.previous_spec.as_ref().filter(|_| service.is_growing());
+        let earlier = before
+            .and_then(|spec| spec.mode.replicas())
+            .map_or(usize::MAX, |before| {
+                (before as usize).saturating_sub(by_slot(state, service.id).len())
+            });
         Self {
             service,
             open,
+            earlier,
             is_recreating: open == usize::MAX && recreate::holds_new_slots(state, service),
         }
     }
@@ -51,11 +60,11 @@ impl<'a> NextSpec<'a> {
     /// The spec and its number; `None` if the slot waits for the rollout.
     ///
     /// A slot keeps the spec of its `last` task, unless a rollback is taking that back. A new slot gets the present spec. While the
-    /// rollout stands, the slots that came with it wait, and those of a separate scaling get the spec that still serves (trap D4).
+    /// rollout stands, the slots that came with it wait, and those of a separate scaling get the spec that still serves (trap D4). A writer
+    /// gets the newest earlier spec that has started.
     pub(super) fn take(
         &mut self,
         scratch: &mut Scratch,
-        slot: SlotKey,
         last: Option<&Task>,
     ) -> Option<(Arc<TaskSpec>, u64)> {
         let service = self.service;
@@ -74,23 +83,31 @@ impl<'a> NextSpec<'a> {
         if self.is_recreating {
             return None;
         }
+        let is_added = self.earlier == 0;
+        self.earlier = self.earlier.saturating_sub(1);
         let previous = service.previous_spec.as_ref().filter(|_| self.open == 0);
         let Some(previous) = previous else {
             self.open = self.open.saturating_sub(1);
             return present(scratch);
         };
-        if is_added(service, slot) {
+        if is_added {
             return None;
         }
-        if has_left_its_data(scratch, service) {
-            return present(scratch).filter(|_| dependencies::rollout_waits(scratch, service).is_none());
+        if !written_places(&service.spec).is_empty() {
+            // A newer version may have upgraded the data. After a scaling to 0, no task tells whether it has.
+            let older = || {
+                scratch
+                    .tasks_of_service(service.id)
+                    .filter(|t| !service.is_current(t))
+            };
+            if !older().any(|t| t.is_live()) {
+                return present(scratch).filter(|_| dependencies::rollout_waits(scratch, service).is_none());
+            }
+            let started = older().filter(|t| t.spec_version > service.previous_number() && t.has_started());
+            if let Some(task) = started.max_by_key(|t| t.spec_version) {
+                return Some((task.spec.clone(), task.spec_version));
+            }
         }
         Some((scratch.parts_of(previous).0, service.previous_number()))
     }
-}
-
-/// Whether the earlier spec of a writer serves no more. The new one may have upgraded its data, and a scaling to 0 leaves no task that tells.
-fn has_left_its_data(state: &State, service: &Service) -> bool {
-    let mut tasks = state.tasks_of_service(service.id);
-    !written_places(&service.spec).is_empty() && !tasks.any(|t| t.is_live() && !service.is_current(t))
 }

@@ -7,7 +7,7 @@ use model::spec::UpdateOrder;
 
 use super::rollout_config::config_of;
 use super::stop_budget::StopBudget;
-use super::{by_slot, leave, port_wait, recreate, slot_order, watch};
+use super::{by_slot, leave, port_wait, recreate, scale_down, slot_order, watch};
 use crate::state::State;
 use crate::state::migrations::is_running_attempt;
 use crate::state::volumes::node_argument;
@@ -59,6 +59,7 @@ pub(super) fn all(state: &State, service: &Service) -> impl Iterator<Item = Stri
         of_ports,
         recreate::reason,
         of_new_slots,
+        scale_down::reason,
     ]
     .into_iter()
     .filter_map(|find| find(state, service))
