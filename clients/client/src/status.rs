@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use model::Timestamp;
-use model::object::{Activity, Node, NodeRole, SlotKey, Task, UpdateStatus};
-use model::spec::ServiceMode;
+use model::object::{Activity, Node, NodeRole, Service, SlotKey, Task, UpdateStatus};
+use model::spec::{ImageRef, ServiceMode, ServiceSpec};
 use model::task_state::{DesiredState, TaskState};
 use proto::control::{Change, StackChange, StackRevisionSummary};
 use proto::types::{JobTally, Kind, ManagerStatus, ServiceStatus};
@@ -13,6 +13,18 @@ use crate::words::one_line;
 
 /// Maximum length of the reason in characters. `inspect` shows the whole text.
 const REASON_MAX: usize = 120;
+
+/// Names the revision `number` of a service, whose spec is `target`, as the target of a rollback: with its image, and with its failure
+/// if it had one.
+pub fn rollback_target(service: &Service, number: u64, target: &ServiceSpec) -> String {
+    let fault = if service.failed_versions.contains(&number) {
+        ", which has failed"
+    } else {
+        ""
+    };
+    let image = ImageRef::shown(&target.task.container.image);
+    format!("The target of this rollback is revision {number} ({image}){fault}")
+}
 
 /// Returns the first line of the reason why a live task is not ready, or the services that it waits for.
 pub fn not_ready(t: &Task) -> Option<String> {

@@ -11,7 +11,7 @@ use axum::response::{IntoResponse, Redirect, Response};
 use axum::routing::get;
 use client::stack::ShownPlan;
 use maud::{Markup, html};
-use model::object::{Availability, Drain};
+use model::object::{Availability, Drain, Revision};
 use model::spec::{ServiceSpec, UpdateOrder};
 use proto::control::plan_stack_request::Subject;
 use proto::control::stack_point::Point;
@@ -91,6 +91,9 @@ async fn confirm(
         match order.words.action {
             PageAction::Scale if order.number.is_none() => Ok(replicas_field(None)),
             PageAction::RollBackStack => Ok(stack_plan(&visit.daemon, &mut order).await?.0),
+            PageAction::RollBackService | PageAction::Steer(wire::Steer::Abort) => {
+                service_target(&visit.daemon, &mut order).await
+            }
             PageAction::Revoke => token_facts(&visit.daemon, &mut order).await,
             PageAction::RemoveService => removal::service_form(&visit.daemon, &mut order).await,
             PageAction::RemoveStack => removal::stack_form(&visit.daemon, &order).await,
@@ -109,6 +112,25 @@ async fn confirm(
         }
         (Err(_), Some(error)) | (Err(error), None) => refusal(&visit, &order, &error),
     }
+}
+
+/// Names the revision to which a service returns, and fixes that of a rollback.
+async fn service_target(daemon: &Daemon, order: &mut ActionOrder) -> Result<Markup, PageError> {
+    let mut service = (*daemon.service(&order.reference).await?).clone();
+    let request = wire::GetRequest {
+        kind: proto::types::Kind::Service.into(),
+        reference: service.id.to_string(),
+    };
+    for revision in daemon
+        .control()
+        .service_history(request)
+        .await?
+        .into_inner()
+        .revisions
+    {
+        service.history.push(Revision::try_from(revision)?.into());
+    }
+    Ok(order.name_target(&service))
 }
 
 async fn token_facts(daemon: &Daemon, order: &mut ActionOrder) -> Result<Markup, PageError> {
@@ -159,7 +181,7 @@ async fn stack_plan(daemon: &Daemon, order: &mut ActionOrder) -> Result<(Markup,
     order.number = Some(target.number);
     let made = target.made.clone().unwrap_or_default();
     let revision = html! {
-        p { strong { "Revision " (target.number) } ": " (made.cause) ", " (parts::ago(model::Timestamp(made.at_ms), client::time::now())) }
+        p { strong { "The target of this rollback is " (history.target_words) } ": " (made.cause) ", " (parts::ago(model::Timestamp(made.at_ms), client::time::now())) }
     };
     let request = wire::PlanStackRequest {
         subject: Some(Subject::Rollback(stack_rollback(order, None))),

@@ -5,7 +5,6 @@ use manager_core::admit::{
     rollback_service,
 };
 use manager_core::network::routes::service_named;
-use manager_core::state::Scratch;
 use model::SecretId;
 use model::access::Rights;
 use model::object::Kind;
@@ -160,22 +159,56 @@ fn new_content_reaches_the_services_of_the_stack_also_after_their_rollback() {
 }
 
 #[test]
-fn the_status_of_an_automatic_rollback_names_the_replaced_content() {
+fn a_failed_replacement_pauses_although_its_service_asks_for_a_rollback() {
     let mut sim = cluster();
+    sim.update(|s| {
+        s.update.failure_action = model::spec::FailureAction::Rollback;
+        s.update.progress_deadline = std::time::Duration::from_secs(10);
+    });
     let made = replace(&mut sim, "st_key", None, Some("new"));
     sim.admit(made);
-    let id = service_named(&sim.state, "web").unwrap().id;
-    let mut scratch = Scratch::new(&sim.state);
-    manager_core::orchestrate::revision::roll_back(
-        &mut scratch,
-        id,
-        None,
-        sim.now,
-        "failed",
-        "automatic rollback",
+    sim.dead.extend([1, 2].map(model::NodeId));
+    sim.run(30);
+    let status = sim.web().update.as_ref().unwrap();
+    assert!(
+        status
+            .message
+            .contains("restore the replaced content of secret st_key"),
+        "{status:?}"
     );
-    let status = scratch.service(id).unwrap().update.as_ref().unwrap();
-    assert!(status.message.contains("st_key that was replaced"), "{status:?}");
+    assert_eq!(
+        (status.state, values(&sim)[0].as_str()),
+        (model::object::UpdateState::Paused, "new")
+    );
+}
+
+#[test]
+fn the_rollback_of_a_later_change_keeps_the_new_content() {
+    for is_of_stack in [true, false] {
+        let mut sim = cluster();
+        let made = replace(&mut sim, "st_key", None, Some("new"));
+        sim.admit(made);
+        sim.update(|s| s.task.container.image = "v2".into());
+        let back = if is_of_stack {
+            let first = Some(model::object::StackPoint::Revision(1));
+            manager_core::admit::rollback_stack(&sim.state, "st", first, sim.now, &mut sim.ids)
+        } else {
+            rollback_service(&sim.state, "web", None, None, sim.now)
+        };
+        assert!(
+            sim.admit(back)
+                .warnings
+                .concat()
+                .contains("st_key keeps its present content")
+        );
+        assert_eq!(
+            (
+                sim.web().spec.task.container.image.as_str(),
+                values(&sim)[0].as_str()
+            ),
+            ("v1", "new")
+        );
+    }
 }
 
 #[test]

@@ -1307,6 +1307,30 @@ fn the_rollback_of_a_service_keeps_recorded_guards() {
 }
 
 #[test]
+fn a_rollback_outside_of_stacks_restores_no_replaced_guard() {
+    let (mut sim, mut web) = (Sim::new(2), routed("web", "a", &[]));
+    web.routes = routes("a:80+");
+    sim.create(web);
+    let narrow = vec!["10.1.0.0/16".parse().unwrap()];
+    sim.update(|s| s.routes[0].allow.clone_from(&narrow));
+    sim.update(image("b"));
+    let back = admit::rollback_service(&sim.state, "web", None, Some(1), sim.now);
+    assert!(
+        sim.admit(back)
+            .warnings
+            .concat()
+            .contains("`allow` of route a.test")
+    );
+    assert_eq!(
+        (
+            sim.web().spec.task.container.image.as_str(),
+            &sim.web().spec.routes[0].allow
+        ),
+        ("a", &narrow)
+    );
+}
+
+#[test]
 fn a_path_below_another_stack_waits_for_a_task_and_keeps_none_of_that_stack() {
     for (tag, waits) in [("unready", true), ("a", false)] {
         let (mut sim, mut api) = (Sim::new(2), routed("t_api", tag, &[81]));

@@ -281,6 +281,8 @@ mod tests {
             repeated_version: 0,
             origin: None,
             history: Vec::new(),
+            failed_versions: Vec::new(),
+            restored_version: None,
             oldest_revision: 0,
             update: None,
             scaled: None,

@@ -399,6 +399,7 @@ fn attempt(
             &mut plan,
         );
     }
+    stacks::atomic::close_for_writers(&mut scratch);
     let has_stacks = dirty.stacks || dirty.all;
     plan.stacks_expire_at = (has_stacks.then(|| stacks::forget_unneeded(&mut scratch, now))).flatten();
     let is_cut = scratch.is_cut();

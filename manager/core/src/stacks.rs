@@ -1,5 +1,6 @@
 //! Reads earlier revisions of stacks, and forgets the revisions and versions that nothing needs.
 
+pub mod atomic;
 pub mod generated;
 pub mod way_back;
 
@@ -31,6 +32,17 @@ pub fn objects_at(state: &State, stack: &Stack, number: u64) -> StackObjects {
         undo(&mut objects, revision);
     }
     objects
+}
+
+/// The services of a stack as they were after the revision `number`, ordered by name.
+pub(crate) fn services_at(state: &State, stack: &Stack, number: u64) -> Vec<Arc<Service>> {
+    let mut all = Vec::from_iter(
+        objects_at(state, stack, number)
+            .into_values()
+            .filter_map(Service::of),
+    );
+    all.sort_by(|a, b| a.spec.name.cmp(&b.spec.name));
+    all
 }
 
 /// The services of a stack; of a removed stack, those that it had last.

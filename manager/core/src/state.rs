@@ -4,6 +4,7 @@ mod access;
 mod apply;
 mod budget;
 mod certificates;
+pub(crate) mod crashes;
 mod dependencies;
 pub(crate) mod deploy_records;
 mod find;

@@ -89,6 +89,12 @@ pub struct DeployRecord {
     pub time_limit: Option<Duration>,
     /// The revisions with which the cluster has taken an atomic deploy back.
     pub way_back: Vec<u64>,
+    /// The event that has closed the way back of an atomic deploy for good, in words; empty: there was none.
+    pub obstacle: String,
+    /// The services that a user has scaled while the hooks of this deploy ran.
+    pub scaled: Vec<ServiceId>,
+    /// Whether tasks of the stack still crashed when another version replaced this revision.
+    pub has_crashed: bool,
 }
 
 impl DeployRecord {

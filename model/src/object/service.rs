@@ -38,6 +38,10 @@ pub struct Service {
     /// Earlier specs of the service, oldest first; see [`Service::push_revision`]. The managers add them when they
     /// apply a log entry, so transactions leave this field empty.
     pub history: Vec<Arc<Revision>>,
+    /// The numbers of the last replaced specs that had failed by then: their tasks crashed, or their rollout had a failed slot.
+    pub failed_versions: Vec<u64>,
+    /// Number of a restored spec of a job that must not run again. The next plan records its earlier result.
+    pub restored_version: Option<u64>,
     /// The history has no revision below this number. The leader names it, because sizes differ between releases. 0: the leader
     /// has named none.
     pub oldest_revision: u64,
@@ -159,6 +163,8 @@ impl Service {
             repeated_version: 0,
             origin: None,
             history: Vec::new(),
+            failed_versions: Vec::new(),
+            restored_version: None,
             oldest_revision: 0,
             update: None,
             job: None,

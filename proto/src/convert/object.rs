@@ -39,7 +39,7 @@ checked_messages! {
     s: m::Service, w::Service {
         id, meta, owner, spec, spec_version, previous_spec, previous_version, repeated_version, history, update, scaled, job,
         is_asleep, is_stopped, restart_version, stop_timeout, is_health_rule_known, unbudgeted_version, has_added_replicas, shared_ports,
-        oldest_revision, named_copies, route_handovers, earlier_authorities, login_moves;
+        oldest_revision, failed_versions, restored_version, named_copies, route_handovers, earlier_authorities, login_moves;
         origin: made, started_at: started_at_ms
     }
     write {

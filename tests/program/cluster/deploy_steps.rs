@@ -167,7 +167,7 @@ fn a_token_repeats_only_the_job_that_has_expired(bed: &Bed) -> Outcome {
     equal("the tasks of the other job", tasks(3600)?, kept)
 }
 
-fn an_atomic_deploy_leaves_its_database(bed: &Bed) -> Outcome {
+fn an_atomic_deploy_goes_back_unless_its_database_has_changed(bed: &Bed) -> Outcome {
     let folder = bed.hosts.dir().join("blog");
     fs::create_dir_all(&folder)?;
     let write = |version: &str, program: &str| {
@@ -177,10 +177,16 @@ fn an_atomic_deploy_leaves_its_database(bed: &Bed) -> Outcome {
     write("1", "sleep")?;
     typed(bed, 1, &folder, "up --timeout 1m", 0)?;
     write("2", "missing")?;
+    let said = typed(bed, 1, &folder, "up --atomic --timeout 1m", 1)?;
+    contains(&said, "service blog_db may have changed the data")?;
+    contains(&said, "rswarm stack rollback --to 1 blog")?;
+    runs_version(bed, "blog_db", "2")?;
+    let said = typed(bed, 1, &folder, "stack rollback --timeout 1m --to 1 blog", 0)?;
+    contains(&said, "revision 1 (db web:v1, web web:v1)")?;
+    write("1", "missing")?;
     let said = typed(bed, 1, &folder, "up --atomic --timeout 1m", 2)?;
-    contains(&said, "service blog_db (its new version may have written data)")?;
-    runs_version(bed, "blog_web", "1")?;
-    runs_version(bed, "blog_db", "2")
+    contains(&said, "returns to revision 3 (web web:v1)")?;
+    runs_version(bed, "blog_web", "1")
 }
 
 pub(crate) fn end_without_the_client(bed: &Bed) -> Outcome {
@@ -190,5 +196,5 @@ pub(crate) fn end_without_the_client(bed: &Bed) -> Outcome {
     }
     steps_outlast_client_and_leader_but_not_their_token(bed)?;
     a_token_repeats_only_the_job_that_has_expired(bed)?;
-    an_atomic_deploy_leaves_its_database(bed)
+    an_atomic_deploy_goes_back_unless_its_database_has_changed(bed)
 }

@@ -2,7 +2,7 @@
 
 use client::stack::diff::{self, FieldChange, summary};
 use client::time;
-use model::object::Revision;
+use model::object::{Revision, Service};
 use model::spec::ImageRef;
 use proto::control::GetRequest;
 use proto::types::Kind;
@@ -44,6 +44,20 @@ async fn revisions(client: &Client, service: &str) -> Result<(Vec<Revision>, u64
     let reply = client.control().service_history(request).await?.into_inner();
     let all = reply.revisions.into_iter().map(TryInto::try_into);
     Ok((all.collect::<Result<_, _>>()?, reply.previous))
+}
+
+/// Names the revision `to` of a service, or else the previous one, before a rollback. The manager refuses a missing revision.
+pub(crate) async fn name_target(client: &Client, service: &Service, to: Option<u64>) -> Result<(), Fail> {
+    let (revisions, previous) = revisions(client, &service.id.to_string()).await?;
+    let number = to.unwrap_or(previous);
+    let kept = revisions.iter().find(|r| r.number == number).map(|r| &r.spec);
+    if let Some(spec) = kept
+        .or(service.revision(number))
+        .filter(|_| number != service.spec_version)
+    {
+        render::progress(&client::status::rollback_target(service, number, spec));
+    }
+    Ok(())
 }
 
 pub(crate) async fn history(client: &Client, args: &HistoryArgs) -> Result<(), Fail> {

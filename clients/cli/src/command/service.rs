@@ -433,6 +433,9 @@ async fn steer(
     budget: BudgetFlag,
 ) -> Result<Option<Timestamp>, Fail> {
     let found = get(client, service).await?;
+    if steer == Steer::Abort && found.is_between_specs() {
+        super::revisions::name_target(client, &found, None).await?;
+    }
     // A rollout that waits for the budget is not paused before its deadline.
     let is_active = found.update.as_ref().is_some_and(|u| u.state.is_active());
     if !(budget.ignore_budget && steer == Steer::Resume && is_active) {
@@ -591,7 +594,9 @@ async fn roll_back(
             "there is no revision 0: `rswarm service history {service}` shows those there are"
         )));
     }
-    let known = last_rollout(&*get(client, service).await?);
+    let found = get(client, service).await?;
+    super::revisions::name_target(client, &found, to).await?;
+    let known = last_rollout(&found);
     let reply = client
         .control()
         .rollback_service(RollbackServiceRequest {

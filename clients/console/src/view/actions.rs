@@ -219,6 +219,24 @@ impl ActionOrder {
         }
     }
 
+    /// Names the revision to which a rollback or an abort returns a service. A rollback keeps that revision, whatever changes later.
+    pub(crate) fn name_target(&mut self, service: &Service) -> Markup {
+        let previous = service.previous_spec.as_ref().map(|_| service.previous_number());
+        let number = match self.words.action {
+            PageAction::RollBackService => {
+                self.number = self.number.or(previous);
+                self.number
+            }
+            PageAction::Steer(Steer::Abort) => previous,
+            _ => None,
+        };
+        let Some((number, spec)) = number.and_then(|number| Some((number, service.revision(number)?))) else {
+            return html! {};
+        };
+        let words = parts::sentence(&client::status::rollback_target(service, number, spec));
+        html! { @if service.failed_versions.contains(&number) { (parts::notice(parts::Tone::Bad, words)) } @else { p { strong { (words) } } } }
+    }
+
     /// The message that the action was carried out.
     pub(crate) fn receipt(&self, warnings: &[String]) -> Markup {
         let done = html! { p { (self.words.done.replace("{}", &self.name)) } (self.command()) };
@@ -262,6 +280,15 @@ pub(crate) fn replicas_field(present: Option<u32>) -> Markup {
     html! { label.field { "Replicas" input type="number" name="replicas" min="0" required value=[present]; } }
 }
 
+fn service_button(action: PageAction, service: &Service) -> Markup {
+    let mut order = ActionOrder::new(action, &service.spec.name, None);
+    let more = match (action, &service.spec.mode) {
+        (PageAction::Scale, ServiceMode::Replicated { replicas }) => replicas_field(Some(*replicas)),
+        _ => order.name_target(service),
+    };
+    order.button(more)
+}
+
 /// The buttons that fit the state of the rollout of a service.
 pub(crate) fn of_rollout(service: &Service, rights: &Rights) -> Markup {
     let steers = match service
@@ -279,7 +306,7 @@ pub(crate) fn of_rollout(service: &Service, rights: &Rights) -> Markup {
     };
     html! {
         @if !steers.is_empty() && !service.spec.mode.is_job() && rights.has(Role::Operate, service.owner.as_deref()) {
-            .actions { @for steer in steers { (ActionOrder::new(PageAction::Steer(steer), &service.spec.name, None).button(html! {})) } }
+            .actions { @for steer in steers { (service_button(PageAction::Steer(steer), service)) } }
         }
     }
 }
@@ -301,14 +328,10 @@ fn offered(service: &Service) -> Vec<PageAction> {
 
 /// The buttons of a service.
 pub(crate) fn of_service(service: &Service, rights: &Rights) -> Markup {
-    let more = |action| match (action, &service.spec.mode) {
-        (PageAction::Scale, ServiceMode::Replicated { replicas }) => replicas_field(Some(*replicas)),
-        _ => html! {},
-    };
     html! {
         @if rights.has(Role::Operate, service.owner.as_deref()) {
             .actions {
-                @for action in offered(service) { (ActionOrder::new(action, &service.spec.name, None).button(more(action))) }
+                @for action in offered(service) { (service_button(action, service)) }
                 @if rights.has(Role::Deploy, service.owner.as_deref()) {
                     @let page = parts::path("services", &service.spec.name);
                     a.button href={ (page) "/change" } { "Change" }
@@ -393,6 +416,26 @@ mod tests {
                 .skip(1)
                 .filter_map(|rest| rest.split('"').next());
             assert_eq!(Vec::from_iter(verbs).join(" "), wanted, "{grant} {state:?}");
+        }
+    }
+
+    #[test]
+    fn a_way_back_names_its_revision_its_image_and_its_failure() {
+        let mut earlier = ServiceSpec::default();
+        earlier.task.container.image = "web:2".into();
+        let mut service = Service::new(model::ServiceId(1), Meta::default(), ServiceSpec::default());
+        (service.spec_version, service.previous_spec) = (3, Some(earlier.into()));
+        for (action, is_fixed) in [
+            (PageAction::RollBackService, true),
+            (PageAction::Steer(Steer::Abort), false),
+        ] {
+            for failed in [1, 2] {
+                service.failed_versions = vec![failed];
+                let html = service_button(action, &service).0;
+                assert!(html.contains("revision 2 (web:2)"), "{html}");
+                assert_eq!(html.contains("which has failed"), failed == 2, "{html}");
+                assert_eq!(html.contains(r#"name="to" value="2""#), is_fixed, "{html}");
+            }
         }
     }
 

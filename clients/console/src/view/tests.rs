@@ -224,6 +224,7 @@ fn the_history_marks_the_revision_of_the_rollback_button() {
         revisions: revisions.into(),
         target: 2,
         good: 1,
+        ..Default::default()
     };
     let page = super::stack::history(&history, &model::access::Rights(Vec::new()), NOW).0;
     assert!(

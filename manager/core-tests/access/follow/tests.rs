@@ -528,6 +528,21 @@ fn a_service_follows_only_its_tag_and_pauses_at_a_rollback() {
 }
 
 #[test]
+fn the_way_back_of_an_atomic_deploy_pauses_the_following_of_its_image() {
+    let mut sim = Sim::new(2);
+    for image in ["a", "slow"] {
+        let mut stack = stack_of(image);
+        set_follow_image(&mut stack.services[0].labels, Duration::from_secs(60));
+        let deploy = admit::deploy_stack(&sim.state, stack, false, sim.now, &mut sim.ids);
+        let armed = sim.armed(deploy);
+        assert!(written(&mut sim, armed, false));
+    }
+    sim.run(60);
+    let back = admit::atomic::take_back(&sim.state, ("shop", 2), sim.now, &mut sim.ids);
+    assert!(written(&mut sim, back, false) && !all(&sim.state)[0].paused.is_empty());
+}
+
+#[test]
 fn a_followed_image_runs_on_the_platforms_that_its_registry_names() {
     let (mut sim, mut service) = (Sim::new(2), spec("a:1", 1));
     set_follow_image(&mut service.labels, Duration::from_secs(60));

@@ -7,10 +7,11 @@ use std::time::Duration;
 use manager_core::admit::atomic::{arm, due_at, give_up, take_back};
 use manager_core::admit::{self, Admitted, Refusal, RefusalKind};
 use manager_core::deploys;
-use manager_core::stacks::way_back;
+use manager_core::network::routes::service_named;
+use manager_core::stacks::{atomic, way_back};
 use manager_core::txn::Txn;
 use model::audit::Actor;
-use model::object::DeployResult::{Failed, RolledBack, Succeeded};
+use model::object::DeployResult::{Failed, RolledBack, Succeeded, Superseded};
 use model::object::{Key, Kind, Object, TaskStatus};
 use model::spec::{
     Dependency, DependencyCondition, FailureAction, FileTarget, Mount, MountKind, RestartCondition,
@@ -30,10 +31,22 @@ fn files(step: &str) -> StackSpec {
     if words.contains(&"guarded") {
         web.update.failure_action = FailureAction::Rollback;
     }
+    // Its rollout ends before its first crash.
+    if words[0] == "late" {
+        (web.update.monitor, web.update.parallelism) = (Some(Duration::from_secs(1)), 0);
+    }
+    if words.contains(&"tolerant") {
+        db.update.failure_action = FailureAction::Rollback;
+    }
     db.allow_from = words.contains(&"closed").then(|| vec!["shop_web".into()]);
     db.task.container.mounts.push(Mount {
         kind: MountKind::Bind {
-            source: "/srv/db".into(),
+            source: if words.contains(&"elsewhere") {
+                "/srv/new"
+            } else {
+                "/srv/db"
+            }
+            .into(),
             propagation: String::new(),
             non_recursive: false,
             create_source: false,
@@ -53,6 +66,9 @@ fn files(step: &str) -> StackSpec {
             completions: 1,
             max_concurrent: 1,
         };
+        if words.contains(&"plain") {
+            job.mode = ServiceMode::Replicated { replicas: 1 };
+        }
         job.task.restart.condition = RestartCondition::None;
         job.task.container.env = vec![format!("V={}", words[1])];
         db.task.depends_on = vec![Dependency {
@@ -89,13 +105,7 @@ fn files(step: &str) -> StackSpec {
 impl Sim {
     /// Makes a deploy atomic, with a timeout of one minute.
     pub(crate) fn armed(&self, deploy: Result<Admitted, Refusal>) -> Result<Admitted, Refusal> {
-        Ok(arm(
-            &self.state,
-            deploy?,
-            &Actor::default(),
-            Some(Duration::from_secs(60)),
-            self.now,
-        ))
+        Ok(arm(deploy?, &Actor::default(), Some(Duration::from_secs(60))))
     }
 }
 
@@ -126,49 +136,72 @@ fn after(script: &str) -> Sim {
             decision = sim.armed(decision);
         }
         sim.commit(decision.unwrap().txn);
-        let seconds = if step.contains("brief") { 20 } else { 150 };
-        for _ in 0..seconds {
-            sim.run(1);
-            sim.commit(deploys::plan(&sim.state, sim.now).txn);
-            let mut results = sim.state.stack("shop").unwrap().results.iter();
-            let Some(due) = results.find(|r| due_at(r).is_some_and(|at| at <= sim.now)) else {
-                continue;
-            };
-            let deploy = ("shop", due.revision);
-            let back = take_back(&sim.state, deploy, sim.now, &mut sim.ids);
-            let back = back.unwrap_or_else(|why| give_up(&sim.state, deploy, Some(why.kind()), sim.now));
-            sim.commit(back.txn);
-        }
+        lead(&mut sim, if step.contains("brief") { 20 } else { 150 });
     }
     sim
 }
 
+/// Does the work of the leader for some seconds.
+fn lead(sim: &mut Sim, seconds: u64) {
+    for _ in 0..seconds {
+        sim.run(1);
+        sim.commit(deploys::plan(&sim.state, sim.now).txn);
+        let mut results = sim.state.stack("shop").unwrap().results.iter();
+        let Some(due) = results.find(|r| due_at(r).is_some_and(|at| at <= sim.now)) else {
+            continue;
+        };
+        let deploy = ("shop", due.revision);
+        let back = take_back(&sim.state, deploy, sim.now, &mut sim.ids);
+        let back = back.unwrap_or_else(|why| give_up(&sim.state, deploy, Some(why.kind()), sim.now));
+        sim.commit(back.txn);
+    }
+}
+
+fn record(sim: &Sim, revision: u64) -> &model::object::DeployRecord {
+    sim.state.stack("shop").unwrap().result(revision).unwrap()
+}
+
+/// Sends an atomic deploy, and lets no time pass.
+fn begin(sim: &mut Sim, step: &str) {
+    let deploy = admit::deploy_stack(&sim.state, files(step), false, sim.now, &mut sim.ids);
+    sim.admit(sim.armed(deploy));
+}
+
 #[test]
-fn an_atomic_deploy_goes_back_but_for_data_and_guards() {
+fn an_atomic_deploy_goes_back_as_a_whole_or_not_at_all() {
     #[rustfmt::skip]
     let rows = [
         ("a,a b,b,atomic", Succeeded, "b,b", ""),
-        ("a,a crash,b,atomic", RolledBack, "a,a", "shop_web"),
+        ("a,a crash,b,atomic", RolledBack, "a,a", "returns to revision 1 (db a, web a)"),
         ("a,a crash,b,guarded,atomic", RolledBack, "a,a", "shop_web"),
         ("a,a slow,b,atomic", RolledBack, "a,a", "--timeout"),
-        ("a,a,writes crash,b,writes,atomic", RolledBack, "a,b", "shop_db (its new version"),
-        ("a,a,writes a,crash,writes,atomic", Failed, "a,crash", "shop_db (its new version"),
-        ("a,a crash,b,closed,atomic", RolledBack, "a,b", "allow list"),
-        ("a,a,job crash,b,job,atomic", RolledBack, "a,b", "shop_job (it is a job), service shop_db (with shop_job)"),
         ("crash,a,atomic", Failed, "crash,a", "no earlier version"),
         ("crash,a slow,a,atomic b,b", Failed, "b,b", "no earlier version that worked"),
-        ("a,a slow,a,brief slow,a,atomic", RolledBack, "a,a", ""),
+        // Writers of data.
+        ("a,a,writes crash,b,writes,atomic", Failed, "crash,b", "data in /srv/db. To return to revision 1 (db a, web a), run `rswarm stack rollback --to 1 shop`"),
+        ("a,a,writes slow,b,writes,atomic", Failed, "slow,b", "--timeout; the stack was not taken back"),
+        ("a,a,writes a,crash,writes,atomic", Failed, "a,crash", "service shop_db may have changed"),
+        ("a,a,writes a,unstartable,writes,atomic", Failed, "a,unstartable", "service shop_db may have changed"),
+        ("a,a,writes b,missing,writes,atomic", RolledBack, "a,a", ""),
+        ("a,a,writes crash,a,writes,atomic", RolledBack, "a,a", ""),
+        ("a,a,writes slow,b,writes,tolerant,atomic", RolledBack, "a,a", ""),
+        ("a,a,writes slow,b,writes,elsewhere,atomic", RolledBack, "a,a", ""),
+        ("a,a,writes slow,b,writes,brief,atomic crash,none,prune,atomic b,b,writes", Failed, "b,b", "service shop_db may have changed"),
+        ("a,a crash,b,closed,atomic", Failed, "crash,b", "allow list"),
+        // Migrations.
+        ("a,a,job b,b,job,runs:crash,atomic", RolledBack, "a,a", "shop_job"),
+        ("a,a,job slow,b,job,atomic", Failed, "slow,b", "job shop_job may have migrated"),
+        ("a,a,job slow,b,job,brief,atomic crash,c,prune,atomic", Failed, "crash,c", "job shop_job may have migrated"),
+        ("a,a a,b,job,runs:crash,atomic", RolledBack, "a,a", ""),
+        ("a,a a,b,job,runs:a,atomic", Failed, "a,b", "the new job shop_job, which still runs"),
+        // Other commands.
         ("a,a slow,a,brief,atomic crash,a,atomic", RolledBack, "a,a", ""),
         ("a,a slow,a,brief,atomic slow,b,atomic", RolledBack, "a,a", ""),
-        ("a,a crash,a crash,b,atomic", RolledBack, "a,a", ""),
-        ("a,a,writes slow,b,writes,brief crash,b,writes,atomic", RolledBack, "a,b", "--to 1 shop`: service shop_db"),
-        ("a,a a,crash b,none crash,none,atomic", RolledBack, "b,crash", ""),
-        ("a,a crash,a none,b slow,b,atomic", Failed, "slow,b", "would undo revision 3"),
-        ("a,a a,crash b,crash c,crash,atomic", Failed, "c,crash", "would undo revision 3"),
-        ("a,a b,crash c,crash 2 d,crash,atomic", Failed, "d,crash", "would undo revision 4"),
-        ("a,a crash,a shop_db=3 slow,b,atomic", RolledBack, "a,a", ""),
-        ("a,a slow,a,brief,atomic slow,b", RolledBack, "a,b", "shop_db (a user has changed it since)"),
-        ("a,a,writes a,unstartable,writes,atomic", RolledBack, "a,a", "shop_db"),
+        ("a,a crash,a,atomic crash,b,atomic", RolledBack, "a,a", "revision 3"),
+        ("a,a crash,b slow,b,atomic", Failed, "slow,b", "would undo revision 2 (deploy)"),
+        ("a,a crash,a shop_db=3 slow,b,atomic", Failed, "slow,b", "would undo revision 2"),
+        ("a,a slow,a,brief,atomic slow,b", Superseded, "slow,b", "revision 3 has replaced this deploy"),
+        ("a,a a,crash b,none crash,none,atomic", RolledBack, "b,crash", "revision 3 (web b), wh"),
     ];
     for (script, result, images, cause) in rows {
         let state = after(script).state;
@@ -438,17 +471,88 @@ fn a_deploy_of_a_project_replaces_no_running_migration() {
 }
 
 #[test]
-fn a_removed_writer_does_not_return_to_the_data_of_a_later_version() {
-    let state = after("a,a,writes slow,b,writes,brief crash,none,prune,atomic").state;
-    assert_eq!(state.stack("shop").unwrap().result(3).unwrap().result, RolledBack);
-    assert_eq!(state.named(Kind::Service, "shop_db"), None);
+fn the_entry_that_lets_a_writer_start_closes_the_way_back() {
+    let mut sim = after("a,a,writes");
+    begin(&mut sim, "a,b,writes");
+    let may_start = |sim: &Sim| {
+        let tasks = sim.tasks("shop_db");
+        tasks
+            .iter()
+            .any(|t| t.spec.container.image == "b" && t.desired == model::task_state::DesiredState::Running)
+    };
+    let prospect = |sim: &Sim| atomic::prospect(&sim.state, sim.state.stack("shop").unwrap()).unwrap();
+    assert!(prospect(&sim).ends_with("returns to revision 1 (db a)"));
+    for _ in 0..20 {
+        sim.step_agents();
+        sim.settle();
+        assert_eq!(may_start(&sim), !record(&sim, 2).obstacle.is_empty());
+        if may_start(&sim) {
+            break;
+        }
+    }
+    // The node is cut off, and no task tells of the start.
+    sim.reopen(|object| {
+        Some(object).filter(|o| !matches!(o, Object::Task(t) if t.service_name == "shop_db"))
+    });
+    assert!(prospect(&sim).contains("stays as it is, because the new version of service shop_db"));
+}
+
+#[test]
+fn a_prepared_writer_does_not_start_after_the_way_back() {
+    let mut sim = after("a,a,writes");
+    begin(&mut sim, "a,b,writes");
+    for _ in 0..20 {
+        sim.step_agents();
+        sim.settle();
+        if sim.tasks("shop_db").iter().any(|t| !t.desired.is_live()) {
+            break;
+        }
+    }
+    sim.step_agents();
+    sim.now = sim.now + Duration::from_secs(60);
+    let back = take_back(&sim.state, ("shop", 2), sim.now, &mut sim.ids);
+    sim.admit(back);
+    lead(&mut sim, 30);
+    assert!(
+        sim.tasks("shop_db")
+            .iter()
+            .all(|t| t.spec.container.image == "a" || !t.has_started())
+    );
+    assert_eq!((image_of_db(&sim), record(&sim, 3).result), ("a", Succeeded));
+}
+
+#[test]
+fn another_command_closes_the_way_back() {
+    let mut sim = after("a,a slow,a,brief,atomic");
+    let mut db = (*service_named(&sim.state, "shop_db").unwrap().spec).clone();
+    db.task.container.image = "b".into();
+    sim.admit(admit::update_service(&sim.state, "shop_db", None, db, sim.now));
+    lead(&mut sim, 60);
+    let ended = record(&sim, 2);
+    assert!(
+        ended.result == Failed && ended.cause.contains("undo revision 3 (service update)"),
+        "{ended:?}"
+    );
+}
+
+#[test]
+fn an_unchanged_retry_keeps_the_timeout_and_the_author_of_its_deploy() {
+    let mut sim = after("a,a slow,a,brief,atomic");
+    let first = record(&sim, 2).clone();
+    let retry = admit::deploy_stack(&sim.state, files("slow,a"), false, sim.now, &mut sim.ids).unwrap();
+    let other = Actor {
+        name: "other".into(),
+        ..Actor::default()
+    };
+    sim.admit(Ok(arm(retry, &other, None)));
+    assert_eq!(*record(&sim, 2), first);
 }
 
 #[test]
 fn a_plain_rollback_skips_what_the_cluster_has_taken_back() {
     for script in [
-        "a,a slow,a,brief,atomic slow,a,three",
-        "a,a slow,a,brief crash,a,atomic",
+        "a,a slow,a,brief,atomic shop_web=3",
+        "a,a slow,a,brief,atomic crash,a,atomic",
     ] {
         let state = after(script).state;
         let target = admit::find_revision(&state, state.stack("shop").unwrap(), None);
@@ -457,40 +561,35 @@ fn a_plain_rollback_skips_what_the_cluster_has_taken_back() {
 }
 
 #[test]
-fn the_way_back_succeeds_only_if_the_services_that_stay_work() {
-    for (script, result) in [
-        ("a,a,writes crash,b,writes,atomic", Succeeded),
-        ("a,a,writes b,crash,writes,atomic", Failed),
-        ("a,a,writes crash,crash,writes,guarded,atomic", Failed),
-    ] {
-        let state = after(script).state;
-        let stack = state.stack("shop").unwrap();
-        let last = *stack.result(2).unwrap().way_back.last().unwrap();
-        assert_eq!(stack.result(last).unwrap().result, result, "{script}");
-    }
+fn a_way_back_to_a_version_that_crashes_says_so() {
+    let sim = after("a,a late,a slow,a,atomic");
+    let cause = &record(&sim, 3).cause;
+    assert!(
+        cause.ends_with("revision 2 (web late), whose tasks crashed when it was replaced"),
+        "{cause}"
+    );
 }
 
 #[test]
-fn the_way_back_keeps_the_scaling_of_a_failed_service() {
-    let state = after("a,a crash,a shop_web=3 slow,a,three,atomic").state;
-    let web = &state.services().find(|s| s.spec.name == "shop_web").unwrap().spec;
-    assert_eq!(
-        (web.task.container.image.as_str(), web.mode.replicas()),
-        ("a", Some(3))
-    );
+fn the_way_back_keeps_only_the_scaling_of_a_user() {
+    for (script, replicas) in [
+        ("a,a slow,a,brief,atomic shop_web=3", 3),
+        ("a,a slow,a,three,atomic", 2),
+    ] {
+        let state = after(script).state;
+        let web = &service_named(&state, "shop_web").unwrap().spec;
+        assert_eq!(
+            (web.task.container.image.as_str(), web.mode.replicas()),
+            ("a", Some(replicas))
+        );
+    }
 }
 
 #[test]
 fn a_service_without_replicas_does_not_keep_a_late_deploy_from_healing() {
     let mut sim = after("a,a,off");
     let deploy = admit::deploy_stack(&sim.state, files("b,b,off"), false, sim.now, &mut sim.ids).unwrap();
-    let armed = arm(
-        &sim.state,
-        deploy,
-        &Actor::default(),
-        Some(Duration::from_secs(1)),
-        sim.now,
-    );
+    let armed = arm(deploy, &Actor::default(), Some(Duration::from_secs(1)));
     sim.commit(armed.txn);
     sim.run(2);
     sim.commit(give_up(&sim.state, ("shop", 2), None, sim.now).txn);
@@ -502,24 +601,47 @@ fn a_service_without_replicas_does_not_keep_a_late_deploy_from_healing() {
 }
 
 #[test]
-fn the_way_back_runs_no_job() {
-    let runs = |script| {
-        let state = after(script).state;
-        let job = state.services().find_map(|s| s.job.as_ref()).unwrap();
-        job.runs.len()
-    };
-    assert_eq!(runs("a,a,job crash,b,job,atomic"), runs("a,a,job b,b,job"));
+fn the_way_back_restores_a_job_with_its_result_and_does_not_run_it() {
+    for script in [
+        "a,a,job a,b,job,runs:crash,atomic",
+        "a,a,job,plain a,b,job,plain,runs:crash,atomic",
+        "a,a,job a,b,job,runs:missing,atomic",
+        "a,a,job slow,a,prune,atomic",
+    ] {
+        let mut sim = after(script);
+        assert_eq!(
+            (record(&sim, 2).result, record(&sim, 3).result),
+            (RolledBack, Succeeded),
+            "{script}"
+        );
+        let job = service_named(&sim.state, "shop_job").unwrap();
+        assert_eq!(job.spec.task.container.env, ["V=a"], "{script}");
+        let began = record(&sim, 2).started_at;
+        let has_run =
+            |t: &&model::object::Task| t.spec.container.image == "exit" && t.running_at > Some(began);
+        assert!(!sim.tasks("shop_job").iter().any(has_run), "{script}");
+
+        // The job holds no later rollout back, and runs again with its next spec.
+        let mut next = files(script.split(' ').next().unwrap());
+        next.services[2].task.container.image = "c".into();
+        let made = admit::deploy_stack(&sim.state, next.clone(), false, sim.now, &mut sim.ids);
+        sim.admit(made);
+        lead(&mut sim, 30);
+        assert_eq!(image_of_db(&sim), "c", "{script}");
+        next.services[0].task.container.env.clear();
+        let made = admit::deploy_stack(&sim.state, next, false, sim.now, &mut sim.ids);
+        sim.admit(made);
+        lead(&mut sim, 30);
+        assert!(sim.tasks("shop_job").iter().any(has_run), "{script}");
+    }
 }
 
 #[test]
-fn a_secret_goes_back_unless_its_user_stays() {
-    for (script, content, note) in [
-        ("a,a,key crash,b,key,atomic", b"a", "earlier content: shop_key"),
-        (
-            "a,a,key,writes crash,b,key,writes,atomic",
-            b"b",
-            ", secret shop_key",
-        ),
+fn a_secret_goes_back_only_with_the_whole_stack() {
+    for (script, content, result) in [
+        ("a,a,key crash,b,key,atomic", b"a", RolledBack),
+        ("a,a,key crash,b,prune,atomic", b"a", RolledBack),
+        ("a,a,key,writes crash,b,key,writes,atomic", b"b", Failed),
     ] {
         let state = after(script).state;
         let used = state
@@ -534,10 +656,7 @@ fn a_secret_goes_back_unless_its_user_stays() {
             "{script}"
         );
         let record = state.stack("shop").unwrap().result(2).unwrap();
-        assert!(
-            record.result == RolledBack && record.cause.contains(note),
-            "{record:?}"
-        );
+        assert_eq!(record.result, result, "{record:?}");
     }
 }
 
@@ -549,7 +668,7 @@ fn a_refused_rollback_is_not_repeated_and_quotes_no_refusal() {
     sim.run(61);
     sim.commit(give_up(&sim.state, ("shop", 2), Some(RefusalKind::InUse), sim.now).txn);
     let record = sim.state.stack("shop").unwrap().result(2).unwrap();
-    let end = "fits the cluster: see `rswarm stack rollback --dry-run --to 1 shop`";
+    let end = "fits the cluster. To return to revision 1 (web a), run `rswarm stack rollback --to 1 shop`";
     assert!(record.cause.ends_with(end), "{record:?}");
     assert_eq!((record.result, due_at(record)), (Failed, None));
 }
@@ -562,8 +681,10 @@ fn the_last_good_deploy_is_whole_and_older_than_the_present_version() {
         ("a,a b,a b,a,three 2", Some(1)),
         ("a,a b,a 1", Some(1)),
         ("a,a b,a crash,a,atomic", Some(4)),
-        ("a,a,writes crash,b,writes,atomic", Some(3)),
-        ("a,a,writes crash,b,writes,atomic c,b,writes", Some(3)),
+        ("a,a,writes crash,b,writes,atomic", Some(1)),
+        ("a,a late,a crash,a", Some(1)),
+        ("a,a late,a shop_db=3 crash,a", Some(1)),
+        ("a,a late,a late,b crash,b", Some(1)),
         ("a,a,writes b,crash,writes,atomic", Some(1)),
         ("a,a crash,a crash,b c,c", Some(1)),
         ("crash,a a,a b,a", Some(2)),
@@ -575,6 +696,45 @@ fn the_last_good_deploy_is_whole_and_older_than_the_present_version() {
             "{script}"
         );
     }
+}
+
+#[test]
+fn a_service_remembers_which_replaced_specs_had_failed() {
+    for (bad, seconds, failed) in [
+        ("crash", 10, &[2][..]),
+        ("late", 60, &[2]),
+        ("b", 3, &[]),
+        ("b", 60, &[]),
+    ] {
+        let mut sim = Sim::new(1);
+        sim.create(spec("a", 2));
+        sim.update(crate::orchestrate::tests::image(bad));
+        sim.run(seconds);
+        sim.admit(admit::rollback_service(&sim.state, "web", None, None, sim.now));
+        assert_eq!(sim.web().failed_versions, failed, "{bad} {seconds}");
+    }
+}
+
+#[test]
+fn a_crash_that_a_later_task_has_outlasted_does_not_count() {
+    let mut sim = after("a,a");
+    let task = sim.tasks("shop_db")[0].clone();
+    let crash = manager_core::txn::Action::TaskStatus {
+        node: task.node.unwrap(),
+        task: task.id,
+        status: TaskStatus {
+            state: TaskState::Failed,
+            ..TaskStatus::new(sim.now)
+        },
+    };
+    sim.commit(Txn {
+        actions: vec![crash],
+        ..Txn::default()
+    });
+    sim.run(10);
+    sim.now = sim.now + Duration::from_secs(400);
+    begin(&mut sim, "b,a");
+    assert!(!record(&sim, 1).has_crashed);
 }
 
 #[test]
@@ -600,6 +760,7 @@ fn a_doubtful_rollback_warns() {
             "replicas: `rswarm stack rollback --to good shop`",
         ),
         ("a,a crash,a b,a", "did not succeed"),
+        ("a,a late,a b,a", "crashed when it was replaced"),
         ("a,a,writes b,a,writes b,b,writes", "data in /srv/db"),
     ] {
         let state = after(script).state;

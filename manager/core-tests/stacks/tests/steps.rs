@@ -275,7 +275,7 @@ fn an_atomic_upgrade_whose_way_back_is_refused_loses_its_steps() {
 }
 
 #[test]
-fn an_atomic_upgrade_whose_hook_fails_or_hangs_loses_its_steps() {
+fn an_atomic_upgrade_whose_hook_fails_or_hangs_loses_its_steps_and_keeps_a_scaling() {
     for image in ["broken", "a"] {
         let mut sim = Sim::new(2);
         sim.deploys(chart(1, "exit"), false);
@@ -283,8 +283,35 @@ fn an_atomic_upgrade_whose_hook_fails_or_hangs_loses_its_steps() {
         let whole = sim.tries(chart(2, image), false).unwrap();
         let first = steps::begin(&sim.state, (chart(2, image), false), whole, sim.now, &mut sim.ids);
         sim.admit(sim.armed(first));
+        sim.admit(admit::scale_services(&sim.state, &[("shop_web".into(), 3)]));
         lead(&mut sim, 91);
+        assert_eq!(sim.spec_of("shop_web").mode.replicas(), Some(3), "{image}");
         assert_eq!(result(&sim, 2), (RolledBack, Dropped), "{image}");
         assert_eq!(versions(&sim), "211", "{image}");
     }
+}
+
+#[test]
+fn an_atomic_upgrade_stays_once_a_workload_has_left_its_earlier_version_behind_a_hook() {
+    let mut sim = Sim::new(2);
+    sim.deploys(chart(1, "exit"), false);
+    lead(&mut sim, 45);
+    let mut request = chart(2, "exit");
+    for spec in request
+        .services
+        .iter_mut()
+        .filter(|spec| spec.name == "shop_after")
+    {
+        spec.task.container.image = "a".into();
+    }
+    let whole = sim.tries(request.clone(), false).unwrap();
+    let first = steps::begin(&sim.state, (request, false), whole, sim.now, &mut sim.ids);
+    sim.admit(sim.armed(first));
+    lead(&mut sim, 59);
+    sim.run(2);
+    let refusal = admit::atomic::take_back(&sim.state, ("shop", 2), sim.now, &mut sim.ids).unwrap_err();
+    assert!(
+        refusal.to_string().contains("job shop_first may have migrated"),
+        "{refusal}"
+    );
 }

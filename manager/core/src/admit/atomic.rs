@@ -1,88 +1,36 @@
-//! Takes a failed atomic deploy back, once: to the last version that worked, apart from the objects that must stay.
+//! Takes a failed atomic deploy back, once and as a whole. [`stacks::atomic`] decides whether it may.
 
-mod staying;
-
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use model::Timestamp;
 use model::audit::Actor;
 use model::ids::IdSource;
-use model::object::{
-    DeployRecord, DeployResult, Key, Object, ObjectKind, RevisionKind, Secret, Service, Stack, StackRevision,
-};
-use model::spec::{StackSpec, Starts};
+use model::object::{DeployRecord, DeployResult, Key, Object, RevisionKind, Service, Stack, UpdateState};
+use model::spec::{ServiceSpec, StackSpec, Starts};
 
-use self::staying::{ObjectName, StackParting, name_of};
+use super::hook_jobs::own_services;
 use super::stack::StackUpdate;
-use super::stack_rollback::{has_content_of, restore_service};
-use super::{Admitted, Refusal, RefusalKind, claim_sizes, generated_secrets, planner, releases};
+use super::{Admitted, Refusal, RefusalKind, generated_secrets, planner, stack_rollback};
 use crate::deploys::of_service;
-use crate::network::routes::{guards, service_named};
-use crate::stacks::{self, StackObjects, way_back};
-use crate::state::{Kind, Scratch, State};
+use crate::network::routes::service_named;
+use crate::stacks::atomic::{by_hand, open_way};
+use crate::stacks::{self, way_back};
+use crate::state::deploy_records::keeps_version;
+use crate::state::{Scratch, State};
 use crate::txn::Action;
 
-/// Makes the deploy that `admitted` opens or joins atomic.
-pub fn arm(
-    state: &State,
-    mut admitted: Admitted,
-    author: &Actor,
-    time_limit: Option<Duration>,
-    now: Timestamp,
-) -> Admitted {
-    reopen_joined(state, &mut admitted, now);
+/// Makes the deploy that `admitted` opens atomic. A request that changes nothing leaves the deploy that it joins as it is.
+pub fn arm(mut admitted: Admitted, author: &Actor, time_limit: Option<Duration>) -> Admitted {
     for action in &mut admitted.txn.actions {
         if let Action::Put(Object::Stack(stack)) = action
-            && let Stack { name, results, .. } = Arc::make_mut(stack)
-            && let Some(record) = results.last_mut()
+            && let Some(record) = Arc::make_mut(stack).results.last_mut()
             && record.is_open()
         {
-            // A retry continues its revision, and keeps its start unless it takes steps.
-            let begun = state.stack(name).and_then(|known| known.result(record.revision));
-            let begun = begun.filter(|_| !record.stage.has_steps());
-            let spent = begun.map_or(Duration::ZERO, |begun| now.since(begun.started_at));
-            let time_limit = time_limit.map(|limit| limit + spent);
             (record.is_atomic, record.may_go_back, record.time_limit) = (true, true, time_limit);
         }
     }
     admitted.authored(author)
-}
-
-/// Adds the result of the deploy that a retry joins to its transaction. The leader judges it anew.
-fn reopen_joined(state: &State, admitted: &mut Admitted, now: Timestamp) {
-    let Some((known, record)) = crate::deploys::joined(state, admitted, now) else {
-        return;
-    };
-    let results = vec![DeployRecord {
-        result: DeployResult::Running,
-        cause: String::new(),
-        ended_at: None,
-        blamed: None,
-        ..record.clone()
-    }];
-    for action in &mut admitted.txn.actions {
-        if let Action::Put(Object::Stack(stack)) = action
-            && stack.id == known.id
-        {
-            Arc::make_mut(stack).results = results;
-            return;
-        }
-    }
-    let logged = Stack {
-        history: Vec::new(),
-        results,
-        ..known.clone()
-    };
-    admitted
-        .txn
-        .expect
-        .push((Key::Stack(known.id), known.meta.version));
-    admitted
-        .txn
-        .actions
-        .insert(0, Action::Put(Object::Stack(Arc::new(logged))));
 }
 
 /// The time from which the leader must take a deploy back, if its result stays as it is.
@@ -129,55 +77,10 @@ fn store(scratch: &mut Scratch, name: &str, record: DeployRecord) {
     scratch.put(Object::Stack(Arc::new(stack)));
 }
 
-/// The revision to which a deploy returns, and what returns; or why nothing does. The reason names only objects of the stack.
-fn way_back_of<'a>(
-    state: &State,
-    stack: &'a Stack,
-    record: &DeployRecord,
-) -> Result<(&'a StackRevision, StackParting), String> {
-    // These decide about the whole stack. Any other later change only keeps its own objects.
-    let takes_over = |r: &DeployRecord| r.stage.has_steps() || r.may_go_back || r.back_to.is_some();
-    let last = stack
-        .history
-        .iter()
-        .rfind(|r| r.is_removed || stack.result(r.number).is_some_and(takes_over));
-    if let Some(later) = last.map(|r| r.number).filter(|later| *later > record.revision) {
-        return Err(format!(
-            "a user has changed it since, in revision {later}: if that fails too, run `rswarm stack rollback --to good {}`",
-            stack.name
-        ));
-    }
-    let had_services = |target: &&StackRevision| {
-        let objects = stacks::objects_at(state, stack, target.number);
-        objects.keys().any(|key| matches!(key, Key::Service(_)))
-    };
-    let Some(target) = way_back::last_working(stack, record).filter(had_services) else {
-        return Err(format!(
-            "it has no earlier version that worked: `rswarm stack history {}` lists the revisions",
-            stack.name
-        ));
-    };
-    let number = target.number;
-    let parting = StackParting::new(state, stack, number, record.revision);
-    // It may be a hotfix, or have withdrawn a secret.
-    if let Some(other) = parting.undone_revision(state, stack, number, record.revision) {
-        return Err(format!(
-            "that would undo revision {other} too: see `rswarm stack rollback --dry-run --to {number} {}`",
-            stack.name
-        ));
-    }
-    let release = releases::for_rollback(state, &stack.name, stack.release_at(number));
-    let keeps_release = release.is_none() || parting.keeps_files;
-    if parting.returning.is_empty() && keeps_release && record.result != DeployResult::RolledBack {
-        return Err(format!("no change can be undone automatically{}", parting.notes));
-    }
-    Ok((target, parting))
-}
-
 /// Why a deploy was not taken back, for every reader of its stack. The text of a refusal may name objects of other stacks.
 fn obstacle(state: &State, stack: &Stack, record: &DeployRecord, refusal: Option<RefusalKind>) -> String {
-    let number = match way_back_of(state, stack, record) {
-        Ok((target, _)) => target.number,
+    let number = match open_way(state, stack, record.revision) {
+        Ok(target) => target.number,
         Err(why) => return why,
     };
     let why = match refusal {
@@ -194,10 +97,7 @@ fn obstacle(state: &State, stack: &Stack, record: &DeployRecord, refusal: Option
             | RefusalKind::Conflict,
         ) => "the earlier version no longer fits the cluster",
     };
-    format!(
-        "{why}: see `rswarm stack rollback --dry-run --to {number} {}`",
-        stack.name
-    )
+    by_hand(state, stack, number, why)
 }
 
 /// Records why a deploy was not taken back: a `refusal`, or else writes that failed. If it is open, it can still succeed.
@@ -208,7 +108,7 @@ pub fn give_up(state: &State, deploy: (&str, u64), refusal: Option<RefusalKind>,
         // A user may have been faster.
         if !later.any(|r| r.back_to.is_some_and(|target| target < record.revision)) {
             record.cause = format!(
-                "{}; the stack was not taken back: {:.1000}",
+                "{}; the stack was not taken back, because {}",
                 record.cause,
                 obstacle(state, stack, &record, refusal)
             );
@@ -226,7 +126,7 @@ pub fn give_up(state: &State, deploy: (&str, u64), refusal: Option<RefusalKind>,
     Admitted::new(scratch, Vec::new())
 }
 
-/// Takes a deploy back, if it is due. It runs no job and no hook.
+/// Takes a deploy back, if it is due. It runs no job and no hook, and keeps the scalings of users.
 ///
 /// # Errors
 /// A [`Refusal`] for [`give_up`]: nothing can go back, or a deploy of the result would be refused.
@@ -240,139 +140,113 @@ pub fn take_back(
         return Ok(Admitted::default());
     };
     let (name, revision) = deploy;
-    let (target, parting) = way_back_of(state, stack, &record).map_err(Refusal::invalid)?;
+    let target = open_way(state, stack, revision).map_err(Refusal::invalid)?;
     let number = target.number;
-    let objects = stacks::objects_at(state, stack, number);
     let mut change = StackUpdate::new(state, &format!("atomic rollback to {number}"));
-    let mut spec = StackSpec {
-        namespace: name.to_owned(),
-        reading: if parting.keeps_files {
-            stack.reading()
-        } else {
-            target.reading
-        },
-        // A later deploy builds on the stored files and values, and must not find the old version of a service that has stayed.
-        source: stack.source_at(number).filter(|_| !parting.keeps_files).cloned(),
-        release: releases::for_rollback(state, name, stack.release_at(number)),
-        ..StackSpec::default()
-    };
-    restore(state, &mut change, &objects, &parting, &mut spec);
-    let kept_guards = Vec::from_iter(spec.services.iter_mut().filter_map(|own| {
-        let present = service_named(state, &own.name)?;
-        guards::keep_in_rollback(state, present, own, &[])
-    }));
-    let guard_note = kept_guards
-        .first()
-        .map(|note| format!("; {note}"))
-        .unwrap_or_default();
-    leave_others(state, &parting.returning, &mut spec);
-    claim_sizes::keep_in_rollback(state, &mut spec);
-    if parting.keeps_files {
-        spec.release = None;
-    }
-    planner::admit_rollback(state, spec.clone(), number, &[])?;
-    // The way back succeeds only if the services that stay work too.
-    let since = stack.history.iter().filter(|r| r.number > number);
-    let changed = since.flat_map(|r| r.changed.iter().copied());
-    let awaited = record.awaited.iter().copied().map(Key::Service);
-    change.scratch.occasion.sent = changed.chain(awaited).collect();
-    change.scratch.occasion.kind = RevisionKind::WayBack;
-    let (blamed, cause) = (
-        record.blamed,
-        format!("{}{}{guard_note}", record.cause, parting.notes),
-    );
-    record.close(DeployResult::RolledBack, cause);
-    (record.blamed, record.back_to) = (blamed, Some(number));
-    store(&mut change.scratch, name, record);
-    change.scratch.occasion.is_automatic = true;
-    change.scratch.occasion.bypasses_source =
-        !parting.is_whole || stacks::differs_from_source(state, stack, number);
-    change.deploy(spec, true, now, ids)?;
-    let mut admitted = change.finish()?;
-    note_way_back(&mut admitted, stack, revision);
-    Ok(admitted)
-}
-
-/// Adds the earlier versions of the returning objects to `spec`.
-fn restore(
-    state: &State,
-    change: &mut StackUpdate<'_>,
-    objects: &StackObjects,
-    parting: &StackParting,
-    spec: &mut StackSpec,
-) {
-    let returning = objects
-        .values()
-        .filter(|o| !o.is_earlier() && parting.returning.contains(&name_of(o)));
-    for object in returning.clone() {
-        if let Object::Network(network) = object {
-            change.restore_network(network);
-            spec.networks.push(network.spec.clone());
-        } else if let Object::Config(config) = object {
-            spec.configs.push((*config.spec).clone());
-        }
-        if !has_content_of(state, object) {
-            stacks::restore_version(&mut change.scratch, object);
-        }
-    }
-    for service in returning.cloned().filter_map(Service::of) {
-        restore_service(change, objects, &service, spec);
-    }
-    for service in &mut spec.services {
-        if let Some(mode) = parting.scaled.get(&service.name) {
-            service.mode = mode.clone();
-        }
-    }
-    // A returning secret may quote a generated password that stays.
-    let secrets = objects
-        .values()
-        .filter(|o| !o.is_earlier())
-        .cloned()
-        .filter_map(Secret::of);
-    spec.secrets = secrets.map(|secret| (*secret.spec).clone()).collect();
-    change
-        .warnings
-        .extend(generated_secrets::keep_secrets_in_rollback(state, spec));
-    spec.secrets.retain(|own| {
-        parting
-            .returning
-            .contains(&(Some(Kind::Secret), own.name.clone()))
-    });
-}
-
-/// Keeps a deploy of `spec` from changing or pruning the objects that do not return.
-fn leave_others(state: &State, returning: &BTreeSet<ObjectName>, spec: &mut StackSpec) {
-    let present = state.stack_objects(&spec.namespace).filter(|o| !o.is_earlier());
-    let others = &BTreeSet::from_iter(present.map(|o| name_of(&o))) - returning;
-    let of = |kind: Kind| {
-        Vec::from_iter(
-            others
-                .iter()
-                .filter(|own| own.0 == Some(kind))
-                .map(|own| own.1.clone()),
-        )
-    };
-    spec.external_networks = of(Kind::Network);
-    spec.external_secrets = of(Kind::Secret);
-    spec.external_configs = of(Kind::Config);
+    let mut spec = stack_rollback::restore(state, &mut change, stack, target);
+    keep_scalings(state, stack, number, &mut spec);
+    // Only deploys run hooks. They keep their logs, and one that is at work goes on.
+    let hooks = own_services(state, name).into_iter().filter(|s| state.is_hook(s));
+    let kept = Vec::from_iter(hooks.map(|s| s.spec.name.clone()));
+    spec.services.retain(|own| !kept.contains(&own.name));
     spec.starts = Some(Starts {
-        kept: of(Kind::Service),
+        kept,
         ..Starts::default()
     });
+    planner::admit_rollback(state, spec.clone(), number, &[])?;
+    change
+        .warnings
+        .extend(generated_secrets::keep_secrets_in_rollback(state, &mut spec));
+
+    let since = || stack.history.iter().filter(|r| r.number > number);
+    let awaited = record.awaited.iter().copied().map(Key::Service);
+    let sent = Vec::from_iter(since().flat_map(|r| r.changed.iter().copied()).chain(awaited));
+    let first = stack.result(number + 1).unwrap_or(&record);
+    let jobs = jobs_of(state, &spec, first.started_at);
+    // The deploy may have repeated an unchanged job, which then needs its earlier result too.
+    let repeated = jobs.iter().filter_map(|job| service_named(state, job));
+    for job in repeated.filter(|job| sent.contains(&Key::Service(job.id))) {
+        change.again.insert(job.spec.name.clone(), true);
+    }
+    let occasion = &mut change.scratch.occasion;
+    (occasion.sent, occasion.kind, occasion.is_automatic) = (sent, RevisionKind::WayBack, true);
+
+    let (blamed, words) = (record.blamed, way_back::describe(state, stack, number));
+    record.close(
+        DeployResult::RolledBack,
+        format!("{}; the stack returns to {words}", record.cause),
+    );
+    (record.blamed, record.back_to) = (blamed, Some(number));
+    // A service may have gone back by its own `failure_action`.
+    let own = since()
+        .filter(|r| r.number > revision && r.is_automatic)
+        .map(|r| r.number);
+    record.way_back = own.chain(stack.history.last().map(|r| r.number + 1)).collect();
+    store(&mut change.scratch, name, record);
+
+    change.deploy(spec, true, now, ids)?;
+    start_nothing_new(state, &mut change.scratch, &jobs);
+    let objects = |services: Vec<Arc<Service>>| services.into_iter().map(Object::Service);
+    let earlier = objects(stacks::services_at(state, stack, number));
+    let left = stacks::differences(earlier, objects(own_services(&change.scratch, name)));
+    change.scratch.occasion.bypasses_source |= !left.is_empty();
+    change.finish()
 }
 
-/// Names the revisions that a command awaits. A service may have gone back by its own `failure_action`.
-fn note_way_back(admitted: &mut Admitted, known: &Stack, revision: u64) {
-    for action in &mut admitted.txn.actions {
-        if let Action::Put(Object::Stack(stack)) = action
-            && stack.id == known.id
-        {
-            let Stack { history, results, .. } = Arc::make_mut(stack);
-            let all = known.history.iter().chain(history.iter());
-            let later = all.filter(|r| r.number > revision && r.is_automatic);
-            if let Some(record) = results.iter_mut().find(|r| r.revision == revision) {
-                record.way_back = later.map(|r| r.number).collect();
+/// Gives the services of `spec` the replicas that users have chosen since the revision `target`.
+fn keep_scalings(state: &State, stack: &Stack, target: u64, spec: &mut StackSpec) {
+    let all = stack
+        .history
+        .iter()
+        .zip(stacks::changes_by_revision(state, stack));
+    for (revision, changes) in all.filter(|(r, _)| r.number > target && !r.is_automatic) {
+        let deploy = stack.result(revision.number).filter(|r| r.is_atomic);
+        for change in &changes {
+            if let (Some(Object::Service(was)), Some(Object::Service(is))) = (&change.before, &change.after)
+                && was.spec.mode != is.spec.mode
+                && deploy.map_or(keeps_version(change), |own| own.scaled.contains(&is.id))
+                && let Some(own) = spec.services.iter_mut().find(|own| own.name == is.spec.name)
+            {
+                own.mode = is.spec.mode.clone();
             }
         }
+    }
+}
+
+/// The names of the services of `spec` that run once. A task that had completed before the time `began` proves that, too.
+fn jobs_of(state: &State, spec: &StackSpec, began: Timestamp) -> Vec<String> {
+    let has_completed = |own: &ServiceSpec| {
+        let tasks = service_named(state, &own.name)
+            .into_iter()
+            .flat_map(|s| state.tasks_of_service(s.id));
+        let last = tasks
+            .filter(|t| t.meta.created_at < began)
+            .max_by_key(|t| t.meta.created_at);
+        last.is_some_and(|t| t.is_done() && t.over_at() <= began)
+    };
+    let jobs = spec
+        .services
+        .iter()
+        .filter(|own| own.runs_once(has_completed(own), spec.services.iter()));
+    jobs.map(|own| own.name.clone()).collect()
+}
+
+/// Keeps the restored `jobs` from running, and the prepared tasks of a failed writer from starting on its data.
+fn start_nothing_new(before: &State, scratch: &mut Scratch, jobs: &[String]) {
+    for id in Vec::from_iter(scratch.touched_services()) {
+        let was = before.service(id).map(|s| s.spec_version);
+        scratch.edit_service(id, |s| {
+            if was == Some(s.spec_version) {
+                return;
+            }
+            if jobs.contains(&s.spec.name) && !s.is_stopped {
+                (s.restored_version, s.update) = (Some(s.spec_version), None);
+            } else if let Some(update) = &mut s.update
+                && !way_back::written_places(&s.spec).is_empty()
+            {
+                update.state = UpdateState::RollbackStarted;
+                update.set_message("rollback in progress".into());
+            }
+        });
     }
 }

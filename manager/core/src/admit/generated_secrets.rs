@@ -256,7 +256,7 @@ fn check_service(
 }
 
 /// Whether data may depend on a value that nobody has given. A hash of given passwords goes back with them.
-pub(super) fn is_made_up(spec: &SecretSpec) -> bool {
+fn is_made_up(spec: &SecretSpec) -> bool {
     spec.generated.as_ref().is_some_and(|own| !own.is_given)
 }
 

@@ -227,16 +227,22 @@ pub fn follow_ruling(state: &State, ruling: &Ruling, now: Timestamp) -> Admitted
             let keep_verdict = |s: &mut Service| {
                 // A later rollback must not return to the spec that has just failed.
                 s.previous_spec = None;
+                s.failed_versions.retain(|known| *known != service.spec_version);
+                s.failed_versions.push(service.spec_version);
                 s.update.iter_mut().for_each(|u| u.verdict.clone_from(sentence));
             };
-            match go_back(
-                state,
-                service,
-                None,
-                now,
-                (sentence, "canary aborted: back"),
-                keep_verdict,
-            ) {
+            let back = match revision::needs_user(state, service) {
+                Some(why) => Err(Refusal::invalid(why)),
+                None => go_back(
+                    state,
+                    service,
+                    None,
+                    now,
+                    (sentence, "canary aborted: back"),
+                    keep_verdict,
+                ),
+            };
+            match back {
                 Ok(admitted) => return admitted,
                 Err(refusal) => (
                     UpdateState::Paused,

@@ -5,9 +5,7 @@ use std::mem::discriminant;
 use std::sync::Arc;
 
 use model::ids::IdSource;
-use model::object::{
-    Key, Object, ObjectKind, RevisionKind, Service, SourceRole, Stack, StackPoint, StackRevision,
-};
+use model::object::{Key, Object, RevisionKind, Service, SourceRole, Stack, StackPoint, StackRevision};
 use model::spec::{DependencyCondition, Reading, StackSpec};
 use model::{NetworkId, Timestamp};
 
@@ -17,7 +15,7 @@ use crate::network::routes::{guards, service_named};
 use crate::stacks::{self, StackObjects};
 use crate::state::deploy_records::only_changes_rights;
 use crate::state::migrations::has_worked;
-use crate::state::returning_files::has_same_content;
+use crate::state::returning_files::{self, has_same_content};
 use crate::state::{Kind, State, references_of_service};
 
 /// The record of a stack.
@@ -201,48 +199,18 @@ pub fn rollback_with(
     let mut change = StackUpdate::new(state, &format!("rollback to {number}"));
     change.scratch.occasion.kind = RevisionKind::Rollback;
     change.scratch.occasion.back_to = Some(number);
-    let (deploy, differs) = stacks::way_back::deploy_of_version(state, record, number)
-        .unwrap_or_else(|| (number, stacks::differs_from_source(state, record, number)));
-    change.scratch.occasion.bypasses_source = differs;
     let mut stack = StackSpec {
-        namespace: name.to_owned(),
-        reading: revision.reading,
-        source: record.source_at(deploy).cloned(),
-        release: super::releases::for_rollback(state, name, record.release_at(number)),
         real_paths: options.real_paths.clone(),
         starts_empty: options.starts_empty,
         opens_routes: options.opens_routes.clone(),
-        ..StackSpec::default()
+        ..restore(state, &mut change, record, revision)
     };
-    for object in objects.values().filter(|o| !o.is_earlier()) {
-        if let Object::Network(network) = object {
-            change.restore_network(network);
-            stack.networks.push(network.spec.clone());
-        } else if let Object::Secret(secret) = object {
-            // An earlier key may have been withdrawn.
-            if state.is_secret_of_follow(object.name()) {
-                continue;
-            }
-            stack.secrets.push((*secret.spec).clone());
-        } else if let Object::Config(config) = object {
-            stack.configs.push((*config.spec).clone());
-        }
-        if !has_content_of(state, object) {
-            stacks::restore_version(&mut change.scratch, object);
-        }
-    }
-    let mut services: Vec<Arc<Service>> = objects.values().cloned().filter_map(Service::of).collect();
-    services.sort_by(|a, b| a.spec.name.cmp(&b.spec.name));
-    for service in services {
-        restore_service(&mut change, &objects, &service, &mut stack);
-    }
     for spec in &mut stack.services {
         let kept = service_named(state, &spec.name)
             .and_then(|present| guards::keep_in_rollback(state, present, spec, &options.opens_routes));
         change.scratch.occasion.bypasses_source |= kept.is_some();
         change.warnings.extend(kept);
     }
-    super::claim_sizes::keep_in_rollback(state, &mut stack);
     super::planner::admit_rollback(state, stack.clone(), number, &options.empty_folders)?;
     change
         .warnings
@@ -262,6 +230,58 @@ pub fn rollback_with(
             .extend(repeated_migrations(state, &change.scratch, name));
     }
     change.finish()
+}
+
+/// The request that deploys a revision again. Brings back the networks and the versions of files that it needs.
+pub(super) fn restore(
+    state: &State,
+    change: &mut StackUpdate<'_>,
+    record: &Stack,
+    revision: &StackRevision,
+) -> StackSpec {
+    let (name, number) = (&record.name, revision.number);
+    let objects = stacks::objects_at(state, record, number);
+    let (deploy, differs) = stacks::way_back::deploy_of_version(state, record, number)
+        .unwrap_or_else(|| (number, stacks::differs_from_source(state, record, number)));
+    change.scratch.occasion.bypasses_source = differs;
+    let mut stack = StackSpec {
+        namespace: name.clone(),
+        reading: revision.reading,
+        source: record.source_at(deploy).cloned(),
+        release: super::releases::for_rollback(state, name, record.release_at(number)),
+        ..StackSpec::default()
+    };
+    // Only the rollback of the replacement itself brings the content of a secret back.
+    let last = record.history.iter().rfind(|r| !r.is_automatic);
+    let undone = last.filter(|r| r.origin.cause == returning_files::replacement_cause(Kind::Secret));
+    let is_undone = |secret: &Object| undone.is_some_and(|r| r.changed.contains(&secret.key()));
+    for object in objects.values().filter(|o| !o.is_earlier()) {
+        let successor = returning_files::successor(state, object).filter(|_| !is_undone(object));
+        change
+            .warnings
+            .extend(successor.as_ref().map(|own| returning_files::kept(own.name())));
+        let object = successor.as_ref().unwrap_or(object);
+        if let Object::Network(network) = object {
+            change.restore_network(network);
+            stack.networks.push(network.spec.clone());
+        } else if let Object::Secret(secret) = object {
+            // An earlier key may have been withdrawn.
+            if state.is_secret_of_follow(object.name()) {
+                continue;
+            }
+            stack.secrets.push((*secret.spec).clone());
+        } else if let Object::Config(config) = object {
+            stack.configs.push((*config.spec).clone());
+        }
+        if !has_content_of(state, object) {
+            stacks::restore_version(&mut change.scratch, object);
+        }
+    }
+    for service in stacks::services_at(state, record, number) {
+        restore_service(change, &objects, &service, &mut stack);
+    }
+    super::claim_sizes::keep_in_rollback(state, &mut stack);
+    stack
 }
 
 /// A warning for each awaited job that a rollback returns to its earlier version.
@@ -291,7 +311,7 @@ fn repeated_migrations(before: &State, after: &State, stack: &str) -> Vec<String
 }
 
 /// Whether the name of a secret or config means the same content today.
-pub(super) fn has_content_of(state: &State, object: &Object) -> bool {
+fn has_content_of(state: &State, object: &Object) -> bool {
     let named = (object.key().parts()).and_then(|(kind, _)| state.named(kind, object.name()));
     match (named.and_then(|key| state.object(key)), object) {
         (Some(Object::Secret(a)), Object::Secret(b)) => has_same_content(&a.spec, &b.spec),
@@ -301,7 +321,7 @@ pub(super) fn has_content_of(state: &State, object: &Object) -> bool {
 }
 
 /// Adds a service of a revision to `stack`, with references that are valid today.
-pub(super) fn restore_service(
+fn restore_service(
     change: &mut StackUpdate<'_>,
     objects: &StackObjects,
     service: &Service,

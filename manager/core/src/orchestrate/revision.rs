@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
-use model::object::{RevisionOrigin, Service, UpdateState, UpdateStatus};
+use model::object::{REVISIONS_MAX, RevisionOrigin, Service, UpdateState, UpdateStatus};
 use model::spec::{STACK_LABEL, ServiceMode, ServiceSpec};
 use model::{ServiceId, Timestamp};
 
 use crate::allocate;
 use crate::network::routes;
 use crate::schedule::writers;
-use crate::state::{Scratch, State, returning_files};
+use crate::state::{Scratch, State, crashes, returning_files};
 
 pub(crate) fn made(cause: &str, at: Timestamp) -> RevisionOrigin {
     RevisionOrigin {
@@ -22,6 +22,7 @@ pub(crate) fn made(cause: &str, at: Timestamp) -> RevisionOrigin {
 /// Starts the rollout of a new spec. A rollback returns to the last spec that was rolled out completely. So a second
 /// change during a bad rollout does not make the bad spec the target of a rollback.
 pub(crate) fn begin(scratch: &mut Scratch, id: ServiceId, spec: ServiceSpec, now: Timestamp) {
+    note_failure(scratch, id, now);
     scratch.edit_service(id, |s| {
         let adds_replicas = s.is_growing() || spec.mode.replicas() > s.spec.mode.replicas();
         let forward = matches!(
@@ -58,12 +59,27 @@ pub(crate) fn resumed(paused: &UpdateStatus, now: Timestamp) -> UpdateStatus {
 /// Makes a revision of a spec that needs no other tasks. A rollback returns to the spec before it. No rollout may be
 /// incomplete, because a rollout knows its tasks by the number of the revision.
 pub(crate) fn replace(scratch: &mut Scratch, id: ServiceId, spec: ServiceSpec, now: Timestamp) {
+    note_failure(scratch, id, now);
     scratch.edit_service(id, |s| {
         let is_asleep = s.is_asleep && s.spec.mode == spec.mode && s.spec.autoscale == spec.autoscale;
         forget_shared_ports(s);
         supersede(s, spec, made("update", now), true);
         (s.update, s.is_asleep) = (None, is_asleep);
     });
+}
+
+/// Remembers whether the present spec of a service has failed, before another one replaces it.
+fn note_failure(scratch: &mut Scratch, id: ServiceId, now: Timestamp) {
+    if scratch
+        .service(id)
+        .is_some_and(|s| crashes::has_failed_version(scratch, s, now))
+    {
+        scratch.edit_service(id, |s| {
+            s.failed_versions
+                .retain(|old| s.spec_version - old < REVISIONS_MAX as u64);
+            s.failed_versions.push(s.spec_version);
+        });
+    }
 }
 
 /// The ports that a completed update has recorded hold only for a return to the version before it.
@@ -134,6 +150,15 @@ fn take_back_replicas(service: &Service, earlier: &ServiceSpec, spec: &mut Servi
     ))
 }
 
+/// Why only a user may roll a service back; `None` if the cluster may do it.
+pub(crate) fn needs_user(state: &State, service: &Service) -> Option<String> {
+    let secret = returning_files::undone_replacement(state, service, service.previous_spec.as_ref()?)?;
+    Some(format!(
+        "a rollback would restore the replaced content of secret {secret}: replace it once more, or run `rswarm service rollback {}` if it has not leaked",
+        service.spec.name
+    ))
+}
+
 /// Makes an earlier spec of the service the current one: the revision `to`, or by default the target of a rollback. The
 /// number of replicas stays (trap D5), unless they would share a volume. The spec gets a new revision number, so that the history stays
 /// complete. Returns warnings, which the status of the rollback has too.
@@ -178,10 +203,12 @@ pub fn roll_back(
     warnings.extend(kept_guards);
     warnings.extend(drop_moved_sidecars(scratch, &service.spec, &mut spec));
     warnings.extend(take_back_replicas(&service, earlier, &mut spec));
+    warnings.extend(returning_files::keep_in_rollback(scratch, &service, &mut spec));
     warnings.extend(returning_files::of_service(scratch, Some(&*service.spec), &spec));
     for why in &warnings {
         message = format!("{message}; {why}");
     }
+    note_failure(scratch, id, now);
     scratch.edit_service(id, |s| {
         if number != s.previous_number() {
             forget_shared_ports(s);

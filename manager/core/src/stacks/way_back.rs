@@ -1,14 +1,13 @@
-//! Finds the last good deploy of a stack, and the risks of a rollback.
+//! Finds the last good deploy of a stack, and describes the target and the risks of a rollback.
 
 use std::path::Path;
 
 use model::object::{
-    DeployRecord, DeployResult, Key, Object, ObjectKind, RevisionKind, Service, SourceRole, Stack,
-    StackRevision,
+    DeployResult, Key, Object, ObjectKind, RevisionKind, Service, SourceRole, Stack, StackRevision,
 };
-use model::spec::ServiceSpec;
+use model::spec::{ImageRef, ServiceSpec};
 
-use super::{changes_by_revision, differences, objects_at};
+use super::{changes_by_revision, differences, objects_at, services_at};
 use crate::state::deploy_records::{keeps_version, only_changes_rights, without_off_managers};
 use crate::state::migrations::is_awaited;
 use crate::state::stack_history::with_counters_of;
@@ -17,6 +16,8 @@ use crate::txn::Change;
 
 /// The command of a revision that a deploy has made, by whichever way.
 pub(crate) const DEPLOY: &str = "deploy";
+/// Maximum number of images that describe a revision.
+const IMAGES_MAX: usize = 5;
 
 /// Whether the result of a revision says that a deploy has made it.
 pub(crate) fn is_deploy(stack: &Stack, number: u64) -> bool {
@@ -61,14 +62,14 @@ pub(crate) fn present_version(state: &State, stack: &Stack) -> Option<u64> {
     found.map(|(revision, _)| revision.number)
 }
 
-/// The last deploy or rollback before the present version that has left all services working. One that a user has left for an
-/// earlier success does not count, so a repeated command does not bring the bad version back.
+/// The last deploy or rollback before the present version whose services worked at its end, and did not crash when it was replaced.
+/// One that a user has left for an earlier success does not count, so a repeated command does not bring the bad version back.
 pub fn last_good(state: &State, stack: &Stack) -> Option<u64> {
     let present = present_version(state, stack)?;
     let success = |number: u64| {
         stack
             .result(number)
-            .filter(|r| r.result == DeployResult::Succeeded && !r.leaves_faults)
+            .filter(|r| r.result == DeployResult::Succeeded && !r.leaves_faults && !r.has_crashed)
     };
     let is_rejected = |number: u64| {
         let later = stack.results.iter().filter(|r| r.revision > number);
@@ -79,7 +80,7 @@ pub fn last_good(state: &State, stack: &Stack) -> Option<u64> {
     let is_good = |r: &StackRevision| {
         let counts = success(r.number).is_some_and(|own| match own.kind {
             RevisionKind::Deploy | RevisionKind::Rollback => r.number < present,
-            // It has gone as far back as the data allows.
+            // A way back of release 0.8 may have left the database, so its target is no substitute.
             RevisionKind::WayBack => true,
             RevisionKind::Other => false,
         });
@@ -89,28 +90,40 @@ pub fn last_good(state: &State, stack: &Stack) -> Option<u64> {
     found.map(|r| r.number)
 }
 
-/// The last success before a deploy at which the services of that deploy worked. The lasting fault of another service must not
-/// cost them their later versions. A revision without a result counts as a success.
-pub(crate) fn last_working<'a>(stack: &'a Stack, deploy: &DeployRecord) -> Option<&'a StackRevision> {
-    let until = |number: u64| stack.history.iter().rev().filter(move |r| r.number <= number);
-    let mut own = until(deploy.revision).next()?.changed.clone();
-    own.extend(deploy.awaited.iter().copied().map(Key::Service));
-    let is_success = |number: u64| {
-        stack
-            .result(number)
-            .is_none_or(|r| r.result == DeployResult::Succeeded)
+/// Names a revision as a target: its number, the images of the services that would change, and its failure if it had one.
+pub fn describe(state: &State, stack: &Stack, number: u64) -> String {
+    let (mut services, present) = (
+        services_at(state, stack, number),
+        services_at(state, stack, u64::MAX),
+    );
+    let changes = |old: &Service| {
+        let new = present.iter().find(|new| new.spec.name == old.spec.name);
+        new.is_none_or(|new| with_counters_of(&old.spec, &new.spec).task != new.spec.task)
     };
-    let has_own_fault = |number: u64| {
-        stack.result(number).is_some_and(|r| r.leaves_faults)
-            && own.iter().any(|key| {
-                let last = until(number).find(|r| r.changed.contains(key));
-                last.is_some_and(|r| !is_success(r.number))
-            })
+    if services.iter().any(|old| changes(old)) {
+        services.retain(|old| changes(old));
+    }
+    let prefix = format!("{}_", stack.name);
+    let mut images = Vec::from_iter(services.iter().take(IMAGES_MAX).map(|old| {
+        let key = old.spec.name.strip_prefix(&prefix).unwrap_or(&old.spec.name);
+        format!("{key} {:.200}", ImageRef::shown(&old.spec.task.container.image))
+    }));
+    images.extend((services.len() > IMAGES_MAX).then(|| format!("{} more", services.len() - IMAGES_MAX)));
+    let fault = stack.result(number).map_or("", |record| match record.result {
+        DeployResult::Failed | DeployResult::RolledBack => ", which has failed",
+        DeployResult::Running | DeployResult::Paused | DeployResult::Superseded => {
+            ", which has not succeeded"
+        }
+        DeployResult::Succeeded if record.has_crashed => ", whose tasks crashed when it was replaced",
+        DeployResult::Succeeded if record.leaves_faults => ", in which a service did not work",
+        DeployResult::Succeeded => "",
+    });
+    let images = if images.is_empty() {
+        "no services".to_owned()
+    } else {
+        images.join(", ")
     };
-    let mut earlier = until(deploy.revision).skip(1).take_while(|r| !r.is_removed);
-    earlier
-        .find(|r| is_success(r.number) && !has_own_fault(r.number))
-        .map(|r| &**r)
+    format!("revision {number} ({images}){fault}")
 }
 
 /// Whether a revision lies between an atomic rollback and its target.
@@ -238,6 +251,8 @@ pub fn warnings(state: &State, stack: &Stack, number: u64) -> Vec<String> {
     let undoes_deploy = last.is_some_and(|r| r.number > number && is_deploy(stack, r.number));
     let doubt = if matches!(result, Some(DeployResult::Failed | DeployResult::RolledBack)) {
         format!("revision {number} of stack {name} did not succeed")
+    } else if stack.result(number).is_some_and(|record| record.has_crashed) {
+        format!("tasks of revision {number} of stack {name} crashed when it was replaced")
     } else if good != Some(number)
         && changes.iter().all(keeps_version)
         && !changes.iter().all(only_changes_rights)

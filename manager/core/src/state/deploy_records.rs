@@ -4,13 +4,15 @@ use std::collections::BTreeMap;
 use std::mem::discriminant;
 
 use model::object::{
-    DeployRecord, DeployResult, Key, Object, Service, Stack, StackPoint, StackRevision, UpdateState,
+    DeployRecord, DeployResult, Key, Object, ObjectKind, RevisionKind, Service, Stack, StackPoint,
+    StackRevision, UpdateState,
 };
 use model::spec::{DependencyCondition, ServiceSpec, TaskSpec};
 use model::standing::ServiceView;
 use model::{ServiceId, Timestamp};
 
 use super::State;
+use super::crashes::still_crashes;
 use super::migrations::cuts_run;
 use super::occasion::Occasion;
 use crate::txn::Change;
@@ -181,6 +183,11 @@ pub(super) fn with_new_result(
         if has_succeeded(before, &stack, record, now) {
             record.close(DeployResult::Succeeded, String::new());
             record.leaves_faults = has_faults(before, (&stack.name, record.revision), now);
+        } else if record.may_go_back && occasion.kind == RevisionKind::Deploy {
+            record.close(
+                DeployResult::Superseded,
+                format!("revision {number} has replaced this deploy"),
+            );
         } else if record.result == DeployResult::Failed {
             // If its services heal from now on, that is the work of the new revision.
             if is_undone || !replaced.is_empty() {
@@ -208,6 +215,9 @@ pub(super) fn with_new_result(
             );
         }
     }
+    if !replaced.is_empty() {
+        note_crashes(before, &stack, &mut results, now);
+    }
     // The entry of an automatic rollback also has the progress of other rollouts.
     let mut awaited = Vec::from_iter(revision.changed.iter().filter_map(|key| {
         let Key::Service(id) = *key else { return None };
@@ -216,6 +226,7 @@ pub(super) fn with_new_result(
     let mut earlier = taken_over(before, &stack.name, &occasion.sent, now);
     earlier.retain(|id| after.service(*id).is_some() && !awaited.contains(id));
     awaited.extend(earlier);
+    let begun = begun.unwrap_or_default();
     results.push(DeployRecord {
         revision: number,
         kind: occasion.kind,
@@ -226,11 +237,55 @@ pub(super) fn with_new_result(
         } else {
             DeployResult::Running
         },
-        started_at: begun.map(|record| record.started_at).unwrap_or_default(),
+        started_at: begun.started_at,
+        obstacle: begun.obstacle,
+        scaled: begun.scaled,
         awaited,
         ..DeployRecord::default()
     });
     Stack { results, ..stack }
+}
+
+/// Marks the revisions of the version that the last revision of `stack` replaces, if tasks of the stack still crash.
+fn note_crashes(before: &State, stack: &Stack, results: &mut [DeployRecord], now: Timestamp) {
+    let own = before.stack_objects(&stack.name).filter(|o| !o.is_one_off());
+    if !own
+        .filter_map(Service::of)
+        .any(|s| still_crashes(before, &s, now))
+    {
+        return;
+    }
+    for revision in stack.history.iter().rev().skip(1) {
+        let own = results.iter_mut().filter(|r| r.revision == revision.number);
+        own.for_each(|record| record.has_crashed = true);
+        let has_new_version = |key: &Key| {
+            let change = Change {
+                key: *key,
+                before: revision.before.iter().find(|o| o.key() == *key).cloned(),
+                after: before.object(*key),
+            };
+            matches!(key, Key::Service(_)) && !keeps_version(&change)
+        };
+        if revision.changed.iter().any(has_new_version) {
+            return;
+        }
+    }
+}
+
+/// Records what another command changes inside the revision of a deploy whose hooks run. The history cannot tell both apart.
+pub(super) fn note_aside(record: &mut DeployRecord, changes: &[Change]) {
+    for change in changes.iter().filter(|_| record.may_go_back) {
+        if let (Some(Object::Service(was)), Some(Object::Service(is))) = (&change.before, &change.after) {
+            if was.spec.mode != is.spec.mode && !record.scaled.contains(&is.id) {
+                record.scaled.push(is.id);
+            }
+        } else if let Some(object) = change.after.as_ref().or(change.before.as_ref()) {
+            record.obstacle = format!(
+                "that would undo the change of {} by another command too",
+                object.name()
+            );
+        }
+    }
 }
 
 /// Gives the new result of a transaction to the revision `begun`, which the transaction continues. It awaits the services of both.

@@ -1,8 +1,8 @@
-//! Warns when content returns that `secret replace` or `config replace` has removed, because it may have leaked.
+//! Keeps rollbacks from restoring a secret that `secret replace` has removed, because it may have leaked. Warns when such content returns.
 
 use std::collections::BTreeSet;
 
-use model::object::Object;
+use model::object::{Key, Object, Service};
 use model::spec::{FileSpec, ServiceSpec, UNLOADED_LABEL};
 
 use super::{Kind, State, references_of_service};
@@ -46,6 +46,54 @@ fn was_replaced(state: &State, kind: Kind, file: &Object) -> bool {
     replacements
         .flat_map(|own| &own.before)
         .any(|old| !old.is_earlier() && is_same_file(old, file))
+}
+
+/// The present version of a secret, if a replacement has removed the content of `secret`.
+pub(crate) fn successor(state: &State, secret: &Object) -> Option<Object> {
+    let present = state.object(state.named(Kind::Secret, secret.name())?)?;
+    (matches!(secret, Object::Secret(_))
+        && present.stack() == secret.stack()
+        && was_replaced(state, Kind::Secret, secret))
+    .then_some(present)
+}
+
+/// The warning for a rollback that keeps the present content of a secret.
+pub(crate) fn kept(name: &str) -> String {
+    format!(
+        "secret {name} keeps its present content, because the earlier one was replaced and may have leaked: `rswarm secret replace {name} FILE` changes it"
+    )
+}
+
+/// An earlier spec with the [`successor`] of each secret, and the names of these secrets.
+fn with_successors(state: &State, earlier: &ServiceSpec) -> (ServiceSpec, BTreeSet<String>) {
+    let (mut spec, mut names) = (earlier.clone(), BTreeSet::new());
+    for used in spec.task.secrets_mut() {
+        let old = state.object(Key::Secret(used.id));
+        if let Some(Object::Secret(present)) = old.and_then(|old| successor(state, &old)) {
+            used.id = present.id;
+            names.insert(used.name.clone());
+        }
+    }
+    (spec, names)
+}
+
+/// The name of a secret, if the return of a service to `earlier` would undo its replacement and nothing else. Only a user may ask for that.
+pub(crate) fn undone_replacement(state: &State, service: &Service, earlier: &ServiceSpec) -> Option<String> {
+    let (mut spec, mut names) = with_successors(state, earlier);
+    spec.task.force_update = service.spec.task.force_update;
+    names
+        .pop_first()
+        .filter(|_| spec.task.runs_like(&service.spec.task))
+}
+
+/// Keeps the rollback of a service to `spec` from restoring secrets that were replaced before the change that it undoes. Returns warnings.
+pub(crate) fn keep_in_rollback(state: &State, service: &Service, spec: &mut ServiceSpec) -> Vec<String> {
+    if undone_replacement(state, service, spec).is_some() {
+        return Vec::new();
+    }
+    let names;
+    (*spec, names) = with_successors(state, spec);
+    names.iter().map(|name| kept(name)).collect()
 }
 
 /// A warning for each replaced content that `txn` makes current, or gives to a service.

@@ -168,6 +168,17 @@ impl Scratch {
         })
     }
 
+    /// The tasks that the decision has written.
+    pub(crate) fn touched_tasks(&self) -> impl Iterator<Item = &Arc<Task>> {
+        self.touched.values().filter_map(|touched| {
+            if let Some(Object::Task(task)) = &touched.is {
+                Some(task)
+            } else {
+                None
+            }
+        })
+    }
+
     /// Begins a handover for each route that the decision has given to another service. A later call replaces the result.
     pub(crate) fn record_moved_routes(&mut self) {
         let changed = Vec::from_iter(self.touched_services());

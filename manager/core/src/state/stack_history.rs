@@ -227,6 +227,9 @@ pub(super) fn next(
         last.origin.by.clone_from(&begun.origin.by);
         last.origin.cause.clone_from(&begun.origin.cause);
         last.is_automatic = false;
+        if let Some(record) = stack.results.last_mut().filter(|_| !occasion.is_automatic) {
+            deploy_records::note_aside(record, changes);
+        }
         return Some(stack);
     }
     stack.steps = None;

@@ -28,7 +28,7 @@ pub(crate) struct DeployArgs {
     /// Wait until all services have converged, also with --detach
     #[arg(long)]
     pub(crate) wait: bool,
-    /// Wait, and let the cluster take the deploy back if a part fails or --timeout passes (exit code 2). Jobs stay, and so do new versions that may have written data
+    /// Wait, and let the cluster take the whole deploy back if a part fails or --timeout passes (exit code 2). Nothing goes back once a new version may have changed data
     #[arg(long)]
     atomic: bool,
     #[command(flatten)]
@@ -127,6 +127,9 @@ async fn try_deploy(
         ControlFlow::Break(code) => return Ok(code),
     };
     attempts.note_admitted();
+    if args.atomic && !args.waiting.quiet {
+        super::history::name_way_back(client, &stack).await;
+    }
     args.budget.apply_to_stack(client, &reply).await?;
     let code = outcome::follow(client, &before, &reply, &args.waiting).await?;
     if code == 0 && !args.waiting.quiet {

@@ -41,7 +41,7 @@ pub(crate) struct HistoryArgs {
     after_help = "Services, networks, secrets and configs become as they were, and those that came later are removed. The data in volumes stays as it is. The command waits until all services have converged, unless --detach is given."
 )]
 pub(crate) struct RollbackArgs {
-    /// Return to this revision of `rswarm stack history`, or with `good` to the last deploy that succeeded before the present version [default: the one before the last change]
+    /// Return to this revision of `rswarm stack history`, or with `good` to the last deploy before the present version that succeeded and did not crash [default: the one before the last change]
     #[arg(long, value_name = "REVISION", value_parser = parse_target)]
     to: Option<RollbackGoal>,
     /// Return to the stack as it was at this time, such as 2h (ago) or 2024-05-01T12:00:00Z
@@ -81,7 +81,7 @@ fn parse_target(text: &str) -> Result<RollbackGoal, &'static str> {
 async fn last_good(client: &Client, stack: &str) -> Result<u64, Fail> {
     match revisions(client, stack, None).await?.good {
         0 => Err(Fail::new(format!(
-            "stack {stack} was not changed, because its history has no deploy that succeeded before the present version (revisions from before version 0.8 have no result, and do not count): choose a revision from `rswarm stack history {stack}` with --to"
+            "stack {stack} was not changed, because its history has no deploy before the present version that succeeded and did not crash (revisions from before version 0.8 have no result, and do not count): choose a revision from `rswarm stack history {stack}` with --to"
         ))),
         number => Ok(number),
     }
@@ -236,6 +236,9 @@ pub(crate) async fn rollback(client: &Client, args: &RollbackArgs) -> Result<u8,
     if args.preview.dry_run {
         return preview::rollback(client, request, &args.preview.output()).await;
     }
+    if target.is_some() {
+        render::progress(&format!("The target of this rollback is {}", known.target_words));
+    }
     let mut before = Before::read(client, stack).await?;
     let reply = client.control().rollback_stack(request).await?.into_inner();
     if let Some(target) = target {
@@ -255,6 +258,15 @@ pub(crate) async fn rollback(client: &Client, args: &RollbackArgs) -> Result<u8,
     }
     args.budget.apply_to_stack(client, &reply).await?;
     outcome::follow(client, &before, &reply, &args.wait).await
+}
+
+/// Says to which revision the atomic deploy of a stack would return, or why it would not. The deploy goes on without an answer.
+pub(super) async fn name_way_back(client: &Client, stack: &str) {
+    if let Ok(history) = revisions(client, stack, None).await
+        && !history.atomic_prospect.is_empty()
+    {
+        render::progress(&history.atomic_prospect);
+    }
 }
 
 /// Shows what has changed since the time `at`. Returns the exit code.

@@ -1,7 +1,7 @@
 //! Begins, pauses and ends followings in the log entry of the change that causes it, whatever command has made the change.
 
 use model::audit::Actor;
-use model::object::{FOLLOW_IMAGE_LABEL, Follow, Key, Object, Service};
+use model::object::{FOLLOW_IMAGE_LABEL, Follow, Key, Object, RevisionKind, Service};
 use model::spec::{ImageId, ImageRef, SOPS_MARK, StackOrigin};
 
 use super::{check_interval, pause_notice, put, write};
@@ -34,6 +34,11 @@ pub fn add_consequences(
         let source = stack.history.last().and_then(|revision| revision.source.as_ref());
         source.is_some_and(|source| source.commit().is_some() && !source.is_edited)
     });
+    // The next poll of a tag would find the failed image again. A repository goes on with its next commit.
+    let is_way_back = actions.iter().any(|action| {
+        matches!(action, Action::Put(Object::Stack(stack))
+            if stack.results.last().is_some_and(|r| r.kind == RevisionKind::WayBack) && !stack.history.is_empty())
+    });
     for action in actions {
         if let Action::Put(object) = action
             && let Some(stack) = object.stack()
@@ -46,7 +51,7 @@ pub fn add_consequences(
         }
         if let Action::Put(Object::Service(service)) = action {
             if service.spec.labels.contains_key(FOLLOW_IMAGE_LABEL) && is_by_hand(true, &service.spec.name) {
-                of_service(state, &mut more, service, by, is_rollback)?;
+                of_service(state, &mut more, service, by, is_rollback || is_way_back)?;
             }
         } else if let Action::Put(Object::Stack(stack)) = action
             && let Some(follow) = state.follow(false, &stack.name)

@@ -100,12 +100,19 @@ pub(crate) fn of_stack(state: &State, name: &str) -> Guards {
 
 /// The guards that bind a service, whatever its present files say. Outside of stacks, each guard comes from a command.
 pub(crate) fn recorded(state: &State, service: &Service) -> Guards {
-    let mut all = match stack_of_service(service) {
-        Some(stack) => of_stack(state, stack),
-        None => of_spec(&service.spec),
-    };
-    for guard in all.values_mut() {
-        guard.is_written = false;
+    if let Some(stack) = stack_of_service(service) {
+        let mut all = of_stack(state, stack);
+        all.values_mut().for_each(|guard| guard.is_written = false);
+        return all;
+    }
+    let mut all = of_spec(&service.spec);
+    for (place, old) in service.specs().flat_map(of_spec) {
+        if let Some(guard) = all.get_mut(&place)
+            && guard.value != old.value
+            && !guard.replaced.contains(&old.value)
+        {
+            guard.replaced.push(old.value);
+        }
     }
     all
 }

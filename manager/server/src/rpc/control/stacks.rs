@@ -113,13 +113,7 @@ impl ControlRpc {
         );
         let mut deploy = self.plain_deploy(request, origin, takes_steps)?;
         Ok(Box::new(move |state, now, ids| {
-            Ok(admit::atomic::arm(
-                state,
-                deploy(state, now, ids)?,
-                &author,
-                limit,
-                now,
-            ))
+            Ok(admit::atomic::arm(deploy(state, now, ids)?, &author, limit))
         }))
     }
 
@@ -367,8 +361,7 @@ pub(super) fn history(
         revisions.sort_by_key(|r| r.kept_until_ms);
         return Ok(wire::StackHistoryReply {
             revisions,
-            target: 0,
-            good: 0,
+            ..Default::default()
         });
     }
     let stack = record(sight, &request.namespace)?;
@@ -386,6 +379,10 @@ pub(super) fn history(
             .collect(),
         target: target.map_or(0, |revision| revision.number),
         good: stacks::way_back::last_good(state, stack).unwrap_or(0),
+        target_words: target
+            .map(|r| stacks::way_back::describe(state, stack, r.number))
+            .unwrap_or_default(),
+        atomic_prospect: stacks::atomic::prospect(state, stack).unwrap_or_default(),
     })
 }
 
