@@ -20,6 +20,7 @@ mod port_wait;
 pub mod reap;
 mod recreate;
 pub(crate) mod restart;
+mod restored_result;
 pub mod revision;
 mod rollout_config;
 mod rollout_failures;
@@ -109,6 +110,11 @@ fn drive(
     }
     if service.is_stopped {
         return stop_all(scratch, id, now).into_iter().chain(wake.at).min();
+    }
+    if service.restored_version == Some(service.spec_version)
+        && !restored_result::record(scratch, &service, now, ids)
+    {
+        return wake.at;
     }
     let is_shut_out = leave::for_handover(scratch, &service, now, ids);
     let handing_over = leave::enforce(scratch, &service, now, &mut wake);

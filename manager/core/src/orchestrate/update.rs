@@ -19,7 +19,7 @@ use super::node::{self, waits_for_daemon};
 use super::node_wait::NodeWait;
 use super::pace::{SlotProgress, pace};
 use super::restart::{PREPARE_PAUSE, ended_by_itself, wait_after};
-use super::revision::{resumed, roll_back};
+use super::revision::{needs_user, resumed, roll_back};
 use super::rollout_config::config_of;
 use super::rollout_failures::{
     canaries, counts_unhealthy, crashed_inside, ended_in_rollout, failed_in_rollout, has_recovered,
@@ -410,9 +410,10 @@ fn act_on_failure(
         Some(late) => late.clone(),
         None => last_error(scratch, service).about("due to failure or early termination of a task"),
     };
+    let refusal = needs_user(scratch, service).filter(|_| config.failure_action == FailureAction::Rollback);
     match config.failure_action {
         FailureAction::Continue => false,
-        FailureAction::Rollback if !back && service.previous_spec.is_some() => {
+        FailureAction::Rollback if !back && service.previous_spec.is_some() && refusal.is_none() => {
             let message = format!("update rolled back {}", why.text);
             roll_back(scratch, service.id, None, now, &message, "automatic rollback");
             keep_output(scratch, service.id, message.len(), &why.output);
@@ -423,7 +424,9 @@ fn act_on_failure(
         FailureAction::Pause | FailureAction::Rollback => {
             let (state, what) = pause_of(status);
             let message = format!("{what} paused {}", why.text);
-            let outage = outage(scratch, service, back).unwrap_or_default();
+            let outage = (refusal.map(|why| format!("; {why}")))
+                .or_else(|| outage(scratch, service, back))
+                .unwrap_or_default();
             scratch.edit_service(service.id, |s| {
                 if let Some(u) = &mut s.update {
                     u.state = state;
