@@ -14,7 +14,7 @@ use crate::words::one_line;
 /// Maximum length of the reason in characters. `inspect` shows the whole text.
 const REASON_MAX: usize = 120;
 
-/// Names the revision `number` of a service, whose spec is `target`, as the target of a rollback: with its image, and with its failure
+/// Names the revision `number` of a service, whose spec is `target`, as the target of a rollback: with its images, and with its failure
 /// if it had one.
 pub fn rollback_target(service: &Service, number: u64, target: &ServiceSpec) -> String {
     let fault = if service.failed_versions.contains(&number) {
@@ -22,8 +22,8 @@ pub fn rollback_target(service: &Service, number: u64, target: &ServiceSpec) -> 
     } else {
         ""
     };
-    let image = ImageRef::shown(&target.task.container.image);
-    format!("The target of this rollback is revision {number} ({image}){fault}")
+    let images = Vec::from_iter(target.task.images().map(ImageRef::shown)).join(" + ");
+    format!("The target of this rollback is revision {number} ({images}){fault}")
 }
 
 /// Returns the first line of the reason why a live task is not ready, or the services that it waits for.

@@ -106,7 +106,8 @@ pub fn describe(state: &State, stack: &Stack, number: u64) -> String {
     let prefix = format!("{}_", stack.name);
     let mut images = Vec::from_iter(services.iter().take(IMAGES_MAX).map(|old| {
         let key = old.spec.name.strip_prefix(&prefix).unwrap_or(&old.spec.name);
-        format!("{key} {:.200}", ImageRef::shown(&old.spec.task.container.image))
+        let images = Vec::from_iter(old.spec.task.images().map(ImageRef::shown));
+        format!("{key} {:.200}", images.join(" + "))
     }));
     images.extend((services.len() > IMAGES_MAX).then(|| format!("{} more", services.len() - IMAGES_MAX)));
     let fault = stack.result(number).map_or("", |record| match record.result {
