@@ -111,6 +111,12 @@ impl<'a> Entrances<'a> {
         self.site.run(self.site.hosts.host(1), "curl", &words)
     }
 
+    /// Returns a page of the console, as the administrator sees it.
+    pub(crate) fn page(&self, path: &str) -> io::Result<String> {
+        // Without fields, curl sends a GET.
+        Ok(self.post(path, "")?.out)
+    }
+
     /// Waits until the console takes the administrator's login.
     pub(crate) fn log_in(&self) -> io::Result<()> {
         let fields = format!("-c ../cookies --data-urlencode token={}", self.admin_token);

@@ -8,6 +8,7 @@ mod shop;
 
 // One life on a shared cluster.
 mod acts;
+mod history;
 mod player;
 mod sender;
 

@@ -21,8 +21,8 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// So many websites take less than 20 s.
 const WEBSITES: u64 = 24;
 
-/// Together, these lives have each way, a failed job, both kinds of rollback and a killed leader.
-const SEEDS_OF_WAYS: [u64; 3] = [31, 82, 83];
+/// Together, these lives have each way, a failed job, a failed server, each kind of rollback and a killed leader.
+const SEEDS_OF_WAYS: [u64; 3] = [4, 14, 39];
 
 /// The rows of the list that each record needs, by the name of its file. So no excuse grows or falls out of use unnoticed.
 type PinnedExcuses = BTreeMap<String, Vec<String>>;

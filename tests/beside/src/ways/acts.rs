@@ -3,8 +3,9 @@
 use std::time::{Duration, Instant};
 use std::{io, thread};
 
+use super::history::{FAILED, ROLLED_BACK, SUCCEEDED, SUPERSEDED};
 use super::life::{Act, Step, Way};
-use super::player::{Judged, Player, SUCCEEDED};
+use super::player::{Judged, Player};
 use super::sender::Sent;
 use super::shop::Shop;
 use crate::registry::ADDRESS;
@@ -32,6 +33,14 @@ impl Player<'_> {
             Act::RebuiltImage => self.deploy(by, self.rebuilt()?, false),
             Act::ForcedUpdate => self.force_update(by, then),
             Act::FailedJob => self.fail_and_retry(by, then),
+            Act::FailedServer => {
+                self.break_worker(by, "", &[1, 3], &[FAILED])?;
+                self.release(then)
+            }
+            Act::FailedAtomic => {
+                self.break_worker(by, "--atomic", &[2], &[ROLLED_BACK, SUCCEEDED])?;
+                self.release(then)
+            }
             Act::Prune => self.prune(by, then, shop),
             Act::NextSecret => {
                 self.sender.create_key(shop.key + 1)?;
@@ -47,13 +56,16 @@ impl Player<'_> {
             Act::BackToGood => self.go_back_to_good(by, then),
             Act::RolledBackMeanwhile => {
                 let mut first = self.begin_release(by)?;
-                self.complete(self.roll_back(then, "")?, shop, &["rolled back", SUCCEEDED])?;
+                let second = self.roll_back(then, "")?;
+                self.end_overtaken_job()?;
+                self.complete(second, shop, &[ROLLED_BACK, SUCCEEDED])?;
                 self.exits(&mut first, &[2]).map(drop)
             }
             Act::Superseded => {
                 let mut first = self.begin_release(by)?;
                 let second = self.send(then, self.next_release(), false)?;
-                self.complete(second, self.next_release(), &["superseded", SUCCEEDED])?;
+                self.end_overtaken_job()?;
+                self.complete(second, self.next_release(), &[SUPERSEDED, SUCCEEDED])?;
                 self.exits(&mut first, &[1]).map(drop)
             }
             Act::Together => self.release_together(by, then),
@@ -126,16 +138,29 @@ impl Player<'_> {
     fn begin_release(&mut self, way: Way) -> Judged<Sent> {
         let shop = self.next_release();
         let mut sent = self.send(way, shop, false)?;
+        sent.revision = Some(self.next_revision());
         self.reach(shop, false, Some(&mut sent))?;
         Ok(sent)
+    }
+
+    /// Deploys a worker that cannot run. Only the next release makes the containers predictable again.
+    fn break_worker(&mut self, way: Way, flag: &str, codes: &[i32], results: &[&str]) -> Judged {
+        let broken = Shop {
+            is_broken: true,
+            ..self.shop.unwrap_or_default()
+        };
+        let mut sent = self.send_with(way, broken, flag)?;
+        sent.revision = Some(self.next_revision());
+        self.exits(&mut sent, codes)?;
+        self.results(results)
     }
 
     fn force_update(&mut self, by: Way, then: Way) -> Judged {
         self.deploy(by, self.rebuilt()?, false)?;
         let shop = self.rebuilt()?;
-        let words = format!("service update -d --force {}_worker", self.sender.stack);
+        let words = format!("service update --force {}_worker", self.sender.stack);
         let sent = match then {
-            Way::Docker => self.sender.docker(&words)?,
+            Way::Docker => self.sender.docker(&format!("{words} -d"))?,
             _ => self.sender.rswarm(then, &words)?,
         };
         self.complete(sent, shop, &[])
@@ -146,7 +171,7 @@ impl Player<'_> {
         let mut first = self.begin_release(by)?;
         self.end_job(false);
         self.exits(&mut first, &[1])?;
-        self.rest(&["failed"])?;
+        self.rest(&[FAILED])?;
         self.act = "RetriedJob".to_owned();
         let mut again = self.send(then, shop, false)?;
         self.reach(shop, true, Some(&mut again))?;
@@ -183,7 +208,7 @@ impl Player<'_> {
         self.release(by)?;
         scaled.has_second_replica = !scaled.has_second_replica;
         let words = format!(
-            "service scale -d {}_web={}",
+            "service scale {}_web={}",
             self.sender.stack,
             scaled.replicas("web")
         );
@@ -232,7 +257,7 @@ impl Player<'_> {
         entrances.log_in()?;
         // A command may fail if it loses the daemon of its own host.
         let allowed: &[i32] = if leader.number == 1 { &[0, 1] } else { &[0] };
-        self.exits(&mut sent, allowed)?;
+        self.ends(&mut sent, allowed)?;
         self.rest(&[SUCCEEDED])
     }
 }

@@ -52,6 +52,8 @@ pub(super) enum Act {
     RebuiltImage,
     ForcedUpdate,
     FailedJob,
+    FailedServer,
+    FailedAtomic,
     Prune,
     NextSecret,
     Neighbour,
@@ -65,7 +67,7 @@ pub(super) enum Act {
     KilledLeader,
 }
 
-const USUAL_ACTS: [Act; 17] = [
+const USUAL_ACTS: [Act; 19] = [
     Act::SameFile,
     Act::Release,
     Act::Replicas,
@@ -73,6 +75,8 @@ const USUAL_ACTS: [Act; 17] = [
     Act::RebuiltImage,
     Act::ForcedUpdate,
     Act::FailedJob,
+    Act::FailedServer,
+    Act::FailedAtomic,
     Act::Prune,
     Act::NextSecret,
     Act::Neighbour,
@@ -99,6 +103,7 @@ impl Step {
         match self.act {
             // Only Docker's client sends the name of a build unresolved.
             Act::ForcedUpdate => self.by == Way::Docker,
+            Act::FailedAtomic => matches!(self.by, Way::Command | Way::Token | Way::Administrator),
             Act::Together => self.by != Way::Console && self.by != self.then,
             Act::ClientKilledEarly => self.by != Way::Console,
             Act::ClientKilledLate => self.by.waits(),

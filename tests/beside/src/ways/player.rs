@@ -1,18 +1,19 @@
-//! Judges the changes of one stack by its containers, by exit codes, and by the stored results.
+//! Judges the changes of one stack by its containers, by exit codes, and by the results in its history and in the console.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 use std::{io, thread};
 
 use rustix::process::Signal;
-use serde_json::Value;
 
+use super::history::{self, HistoryRow, SUCCEEDED};
 use super::life::Way;
 use super::sender::{Sent, StackSender};
 use super::shop::{DATA, IMAGE, JOB, KEY, RELEASE, Shop};
 use crate::observation::{FATE, KEPT, Mismatch, Observation, View};
 use crate::process::Process;
 use crate::site::POLL_INTERVAL;
+use crate::verdict::HOLD;
 
 const LIST: &str = include_str!("../../../../docs/reference/stacks/ways.md");
 /// No step changes these aspects, so each container must have those of the first one of its service.
@@ -26,7 +27,6 @@ const CONSTANT: [&str; 8] = [
     "read-only",
     "mode /run/secrets/key",
 ];
-pub(super) const SUCCEEDED: &str = "succeeded";
 
 /// The reason why a life has failed.
 pub(super) struct WayFault {
@@ -96,8 +96,17 @@ impl<'a> Player<'a> {
     }
 
     pub(super) fn send(&mut self, way: Way, shop: Shop, prunes: bool) -> io::Result<Sent> {
+        self.send_with(way, shop, if prunes { "--prune" } else { "" })
+    }
+
+    pub(super) fn send_with(&mut self, way: Way, shop: Shop, flag: &str) -> io::Result<Sent> {
         self.ways = [self.ways[1], way];
-        self.sender.deploy(way, shop, prunes)
+        self.sender.deploy(way, shop, flag)
+    }
+
+    /// The revision that the next change makes, once all earlier results are judged.
+    pub(super) fn next_revision(&self) -> u64 {
+        self.revision + 1
     }
 
     /// Repeats a check until it finds no fault, or the patience ends. An error of the check ends the wait at once.
@@ -159,13 +168,19 @@ impl<'a> Player<'a> {
         Some(self.fault(&format!("{subject}-{}", first.kind()), details))
     }
 
-    /// Waits until the containers are those of `shop`. A job runs on until [`Self::end_job`], so `sent` has no reason to fail.
+    /// Waits until the containers are those of `shop`. A job runs on until [`Self::end_job`], so `sent` has no reason to fail,
+    /// and must not end if it waits.
     pub(super) fn reach(&mut self, shop: Shop, repeats_job: bool, mut sent: Option<&mut Sent>) -> Judged {
         let expected = shop.expected(&self.sender.stack, self.shop, repeats_job);
         self.until(|player| {
             let mut is_sending = false;
             if let Some(sent) = &mut sent {
                 match sent.code()? {
+                    Some(0) if sent.way.waits() && expected.0.contains_key(JOB) => {
+                        return Err(
+                            player.fault("exit-early", format!("{:?} ends with 0 before its job", sent.way))
+                        );
+                    }
                     Some(0) => {}
                     Some(code) => return Err(player.wrong_code(sent.way, code, &[0])),
                     // Without a job, only the end of the command proves that the cluster has got the file.
@@ -195,6 +210,24 @@ impl<'a> Player<'a> {
         }
     }
 
+    /// Ends the job of the last change after the next change has come, which must have left it running.
+    pub(super) fn end_overtaken_job(&mut self) -> Judged {
+        let next = self.next_revision() + 1;
+        self.until(|player| {
+            let (text, rows) = player.history()?;
+            let has_come = rows.iter().any(|row| row.revision == next);
+            Ok((!has_come)
+                .then(|| player.fault("no-revision", format!("revision {next} is missing\n{text}"))))
+        })?;
+        thread::sleep(HOLD);
+        let running = self.sender.entrances.site.processes();
+        if (self.known.iter()).any(|process| process.runs_once && !running.contains(process)) {
+            return Err(self.fault("job-stopped", "the next change has stopped the job".to_owned()));
+        }
+        self.end_job(true);
+        Ok(())
+    }
+
     fn hang(&self) -> WayFault {
         self.fault("hangs", "the command does not end".to_owned())
     }
@@ -207,7 +240,7 @@ impl<'a> Player<'a> {
     }
 
     /// Waits for the end of a command, and returns its exit code.
-    pub(super) fn exits(&mut self, sent: &mut Sent, allowed: &[i32]) -> Judged<i32> {
+    pub(super) fn ends(&mut self, sent: &mut Sent, allowed: &[i32]) -> Judged<i32> {
         self.until(|player| Ok(sent.code()?.is_none().then(|| player.hang())))?;
         let code = sent.code()?.unwrap_or(-1);
         if allowed.contains(&code) || (code == 0 && !sent.way.waits() && self.allows("no-wait")) {
@@ -216,27 +249,62 @@ impl<'a> Player<'a> {
         Err(self.wrong_code(sent.way, code, allowed))
     }
 
-    /// Waits until the new revisions have these results. If none are named, each new revision must succeed.
-    pub(super) fn results(&mut self, expected: &[&str]) -> Judged {
-        let words = format!("stack history --format json {}", self.sender.stack);
+    /// As [`Self::ends`]. If the command has waited, its code must also agree with the result of its revision.
+    pub(super) fn exits(&mut self, sent: &mut Sent, allowed: &[i32]) -> Judged<i32> {
+        let code = self.ends(sent, allowed)?;
+        if !sent.way.waits() {
+            return Ok(code);
+        }
         self.until(|player| {
-            let history = player.sender.entrances.ask(&words)?;
-            let (mut newest, mut found) = (player.revision, Vec::<String>::new());
-            for line in history.lines() {
-                let row: Value = serde_json::from_str(line).map_err(io::Error::other)?;
-                if let Some(number) = row["Revision"].as_u64().filter(|number| *number > newest) {
-                    newest = number;
-                    if row["Cause"] != "secret create" {
-                        found.push(row["Result"].as_str().unwrap_or_default().to_owned());
-                    }
+            let (text, rows) = player.history()?;
+            let own = (rows.iter()).rfind(|row| sent.revision.is_none_or(|own| own == row.revision));
+            let result = own.map_or("running", |row| row.result.as_str());
+            let details = format!(
+                "{:?} ends with {code}, but its result is {result}\n{text}",
+                sent.way
+            );
+            let fault = player.fault("code-and-history", details);
+            match result {
+                // The manager that answers may be behind the leader.
+                "running" => Ok(Some(fault)),
+                _ if history::agrees(code, result) => Ok(None),
+                _ => Err(fault),
+            }
+        })?;
+        Ok(code)
+    }
+
+    /// The output of `stack history`, and its rows.
+    fn history(&self) -> io::Result<(String, Vec<HistoryRow>)> {
+        let words = format!("stack history --format json {}", self.sender.stack);
+        let text = self.sender.entrances.ask(&words)?;
+        let rows = history::rows(&text)?;
+        Ok((text, rows))
+    }
+
+    /// Waits until the new revisions have these results, and the console shows the same for all revisions. If none are named, each new
+    /// revision must succeed.
+    pub(super) fn results(&mut self, expected: &[&str]) -> Judged {
+        self.until(|player| {
+            let (text, rows) = player.history()?;
+            let new =
+                (rows.iter()).filter(|row| row.revision > player.revision && row.cause != "secret create");
+            let found = Vec::from_iter(new.map(|row| row.result.as_str()));
+            if found != expected && !(expected.is_empty() && found.iter().all(|result| *result == SUCCEEDED))
+            {
+                let details = format!("expected the results {expected:?}, found {found:?}\n{text}");
+                return Ok(Some(player.fault("result", details)));
+            }
+            let page = (player.sender.entrances).page(&format!("/stacks/{}", player.sender.stack))?;
+            for HistoryRow { revision, result, .. } in &rows {
+                let shown = history::in_console(&page, *revision).unwrap_or_default();
+                if shown != result {
+                    let details = format!("the console shows {shown:?} for revision {revision}\n{text}");
+                    return Ok(Some(player.fault("console-and-history", details)));
                 }
             }
-            if found == expected || (expected.is_empty() && found.iter().all(|result| result == SUCCEEDED)) {
-                player.revision = newest;
-                return Ok(None);
-            }
-            let details = format!("expected the results {expected:?}, found {found:?}\n{history}");
-            Ok(Some(player.fault("result", details)))
+            player.revision = rows.last().map_or(player.revision, |row| row.revision);
+            Ok(None)
         })
     }
 }

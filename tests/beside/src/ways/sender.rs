@@ -17,6 +17,8 @@ fn docker_program() -> PathBuf {
 /// A command that may still run, or a form that the console has answered.
 pub(super) struct Sent {
     pub(super) way: Way,
+    /// The revision of the command, if a later one may exist when it ends.
+    pub(super) revision: Option<u64>,
     child: Option<Child>,
     code: Option<i32>,
 }
@@ -111,20 +113,20 @@ impl<'a> StackSender<'a> {
         self.entrances.ask(&words).map(drop)
     }
 
-    pub(super) fn deploy(&self, way: Way, shop: Shop, prunes: bool) -> io::Result<Sent> {
+    /// Only the ways of `rswarm stack deploy` take other flags than `--prune`.
+    pub(super) fn deploy(&self, way: Way, shop: Shop, flag: &str) -> io::Result<Sent> {
         let (stack, files) = (&self.stack, self.folder.join("files"));
         let (path, draft) = (files.join("stack.yml"), self.folder.join("draft"));
         // Another command may be reading the file.
         fs::write(&draft, shop.file(stack))?;
         fs::rename(draft, &path)?;
         self.note(&format!("{shop:?}"))?;
-        let prune = if prunes { "--prune" } else { "" };
-        let words = format!("stack deploy {prune} -c {} {stack}", path.display());
+        let words = format!("stack deploy {flag} -c {} {stack}", path.display());
         match way {
             Way::Command | Way::Token | Way::Administrator => self.rswarm(way, &format!("{words} -q")),
             Way::Docker => self.docker(&words),
             Way::Follow => {
-                let flags = format!("--dialect swarm -f stack.yml {prune}");
+                let flags = format!("--dialect swarm -f stack.yml {flag}");
                 self.rswarm(way, &self.entrances.commit(&files, stack, &flags)?)
             }
             Way::Console => {
@@ -132,11 +134,12 @@ impl<'a> StackSender<'a> {
                     stack: stack.clone(),
                     file: shop.file(stack),
                     variables: String::new(),
-                    choices: Vec::from_iter(prunes.then_some("prune")),
+                    choices: Vec::from_iter((flag == "--prune").then_some("prune")),
                 })?;
-                self.note(&format!("Console {prune}: {}", answer.err))?;
+                self.note(&format!("Console {flag}: {}", answer.err))?;
                 Ok(Sent {
                     way,
+                    revision: None,
                     child: None,
                     code: answer.code,
                 })
@@ -183,6 +186,7 @@ impl<'a> StackSender<'a> {
         let child = host.inside(|| command.spawn()).map_err(io::Error::other)??;
         Ok(Sent {
             way,
+            revision: None,
             child: Some(child),
             code: None,
         })

@@ -24,6 +24,8 @@ pub(super) struct Shop {
     pub(super) key: usize,
     pub(super) has_second_replica: bool,
     pub(super) has_extra: bool,
+    /// Whether the program of `worker` fails at once.
+    pub(super) is_broken: bool,
 }
 
 impl Shop {
@@ -55,6 +57,9 @@ impl Shop {
         services[JOB]["deploy"] = json!({"mode": "replicated-job", "restart_policy": {"condition": "none"}});
         for name in ["web", "worker", JOB] {
             services[name]["environment"] = json!({"RELEASE": self.release.to_string()});
+        }
+        if self.is_broken {
+            services["worker"]["entrypoint"] = json!(["/bin/busybox", "false"]);
         }
         if self.has_extra {
             services["extra"] = service("extra", "app");
