@@ -6,6 +6,7 @@ mod manual;
 mod members;
 mod pairs;
 mod planted;
+mod releases;
 mod scenario;
 mod seeds;
 mod single;

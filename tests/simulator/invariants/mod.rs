@@ -46,6 +46,7 @@ mod standby_is_a_prefix;
 mod state_grows;
 mod state_is_sound;
 mod stops_have_a_reason;
+mod success_is_true;
 mod task_is_fixed;
 mod tasks_have_a_service;
 mod tasks_run_at_home;
@@ -145,6 +146,7 @@ const ALWAYS: &[Always] = &[
         room_is_made_by_lower_ones::check,
     ),
     ("stops_have_a_reason", "I41", stops_have_a_reason::check),
+    ("success_is_true", "I65", success_is_true::check),
     ("task_is_fixed", "I14, I15", task_is_fixed::check),
     ("tasks_run_at_home", "I50", tasks_run_at_home::check),
     ("tokens_stay_inside", "I57", tokens_stay_inside::check),

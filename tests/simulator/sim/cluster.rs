@@ -16,6 +16,7 @@ use super::host::Host;
 use super::log::Source;
 use super::manager::Managers;
 use super::operator::Commands;
+use super::results::{ResultFlaw, ResultLedger};
 use super::rng::Rng;
 use super::session::Flight;
 use super::volumes::VolumeFlaw;
@@ -52,6 +53,10 @@ pub struct Cluster {
     pub ledger: VolumeLedger,
     /// What the leader has in memory about volumes.
     pub upkeep: UpkeepLead,
+    /// The planted bug in the results of deploys, if there is one.
+    pub result_flaw: Option<ResultFlaw>,
+    /// The facts against which these results are checked.
+    pub results: ResultLedger,
     /// Configured time between two heartbeats. Zero means the default of a cluster.
     pub heartbeat: Duration,
     /// The managers of the cluster, and their common log.
@@ -132,6 +137,8 @@ impl Cluster {
             has_volume_faults: false,
             ledger: VolumeLedger::default(),
             upkeep: UpkeepLead::new(Timestamp(0)),
+            result_flaw: None,
+            results: ResultLedger::default(),
             heartbeat: Duration::ZERO,
             managers: Managers::default(),
             hosts: BTreeMap::new(),
@@ -320,6 +327,7 @@ impl Cluster {
         self.volumes(time)?;
         self.health()?;
         self.lead()?;
+        self.decide_results()?;
         let problem = invariants::check_moment(self);
         self.ledger.events.clear();
         problem.map_or(Ok(()), Err)

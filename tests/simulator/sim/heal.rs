@@ -25,19 +25,7 @@ impl Cluster {
     pub fn heal(&mut self) -> Result<(), String> {
         self.faults = false;
         self.note("heals", "all faults end".into());
-        let now = self.now;
-        for host in self.hosts.values_mut() {
-            (host.up, host.hears, host.heard) = (true, true, true);
-            host.is_isolated = false;
-            host.daemon_ends = None;
-            host.daemon_away_until = host.daemon_away_until.map(|_| now);
-            host.paused_until = host.paused_until.map(|_| now);
-        }
-        for manager in &mut self.managers.all {
-            manager.cut_until = manager.cut_until.map(|_| now);
-            manager.down_until = manager.down_until.map(|_| now);
-        }
-        self.back_on_at = None;
+        self.end_faults();
         self.advance(FOUND)?;
         if let Some(what) = self.not_found() {
             return Err(format!(
@@ -64,6 +52,23 @@ impl Cluster {
         self.advance(CLEARED)?;
         self.managers_agree()?;
         invariants::check_quiet(self).map_or(Ok(()), Err)
+    }
+
+    /// Brings all hosts, daemons, managers and links back.
+    pub(super) fn end_faults(&mut self) {
+        let now = self.now;
+        for host in self.hosts.values_mut() {
+            (host.up, host.hears, host.heard) = (true, true, true);
+            host.is_isolated = false;
+            host.daemon_ends = None;
+            host.daemon_away_until = host.daemon_away_until.map(|_| now);
+            host.paused_until = host.paused_until.map(|_| now);
+        }
+        for manager in &mut self.managers.all {
+            manager.cut_until = manager.cut_until.map(|_| now);
+            manager.down_until = manager.down_until.map(|_| now);
+        }
+        self.back_on_at = None;
     }
 
     /// Describes what is missing: a leader, or a node that is not registered. `None` if everything is there.

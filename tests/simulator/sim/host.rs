@@ -2,6 +2,7 @@
 //! image takes time, and containers may crash.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use agent_core::drain::{self, Clients, ConnectionDrain};
@@ -10,7 +11,7 @@ use agent_core::outbox::status_time;
 use agent_core::readiness::Readiness;
 use agent_core::step::{LocalTask, RETRY, Seen, Step, is_unready, next_step, state_of};
 use agent_core::volume_home::HomeStep;
-use model::assignment::AssignmentSet;
+use model::assignment::{AssignmentSet, ServiceEndpoints};
 use model::object::{ContainerStatus, Listening, SlotKey, Task, TaskStatus, VolumeClaim};
 use model::spec::OnDisconnect;
 use model::task_state::DesiredState;
@@ -61,6 +62,8 @@ pub struct Host {
     /// The assignments of the host, and the number of the last message. `None` after a restart of the agent, until it
     /// receives them again.
     pub known: Option<(u64, AssignmentSet)>,
+    /// Where the kernel sends the clients of each service. It needs no daemon for that.
+    pub routes: BTreeMap<ServiceId, Arc<ServiceEndpoints>>,
     /// The tasks of the host, as the agent knows them.
     pub tasks: BTreeMap<TaskId, Local>,
     /// Whether the host cannot reach the other hosts.
@@ -112,6 +115,7 @@ impl Host {
         self.restart(now);
         (self.paused_until, self.daemon_away_until) = (None, None);
         self.contact = self.contact.min(now);
+        self.routes.clear();
         for local in self.tasks.values_mut() {
             local.task.in_net = false;
             if local.runs() {
@@ -310,6 +314,14 @@ impl Local {
         matches!(self.task.seen, Seen::Running(_) | Seen::Stopping)
     }
 
+    /// Whether the exit code of the container was 0. `None` unless the container has run and ended.
+    pub fn has_completed(&self) -> Option<bool> {
+        let Seen::Ended { code, .. } = self.task.seen else {
+            return None;
+        };
+        Some(code == Some(0))
+    }
+
     /// Whether the host sends connections to the task, and whether the task is ready for them. `None` if the task is
     /// not running and healthy.
     pub fn serves(&self, now: Timestamp) -> Option<(bool, bool)> {
@@ -401,10 +413,11 @@ fn misfortune(local: &mut Local, image: &str, now: Timestamp, rng: &mut Rng, fau
         code: Some(code),
         reason: None,
     };
+    let may_end = age >= local.timing.works_for;
     match health {
         Health::Starting if age >= local.timing.healthy_after && rng.percent(60) => *health = Health::Healthy,
-        _ if image == "crash" && rng.percent(40) => local.task.seen = ended(1),
-        _ if image == "exit" && rng.percent(20) => local.task.seen = ended(0),
+        _ if image == "crash" && may_end && rng.percent(40) => local.task.seen = ended(1),
+        _ if image == "exit" && may_end && rng.percent(20) => local.task.seen = ended(0),
         _ if faults && rng.below(1_000) < 3 => local.task.seen = ended(137),
         _ if faults && rng.below(1_000) < 1 => *health = Health::Unhealthy,
         _ => return,

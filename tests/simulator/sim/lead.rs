@@ -152,7 +152,7 @@ impl Cluster {
                 &state,
                 &dirty,
                 &unregistered,
-                Some(&self.confirmations),
+                self.awaited_confirmations().as_ref(),
                 now,
                 &mut self.rng,
             );
@@ -217,7 +217,7 @@ impl Cluster {
             &self.remembered(),
             &Dirty::everything(),
             &unregistered,
-            Some(&self.confirmations),
+            self.awaited_confirmations().as_ref(),
             now,
             &mut self.rng.clone(),
         );

@@ -135,6 +135,7 @@ impl Cluster {
         self.tell_nodes(&changes);
         self.observe(source, &changes);
         self.tell_duties(&changes);
+        self.results.note(&self.state, &changes);
         let seen = Seen {
             before: &before,
             after: &self.state,
@@ -243,6 +244,9 @@ impl Cluster {
                     if change.before.is_none() && self.follows_one_that_moves(t) {
                         self.moved.insert((t.service, t.slot));
                         *self.counts.entry("moves").or_default() += 1;
+                    }
+                    if t.status.preempted_by.is_some() {
+                        *self.counts.entry("tasks preempted").or_default() += 1;
                     }
                     if t.status.unready {
                         // The old task may be stopped at once.

@@ -10,6 +10,8 @@ pub mod manager;
 pub mod members;
 pub mod operator;
 pub mod pairs;
+pub mod releases;
+pub mod results;
 pub mod rng;
 pub mod script;
 pub mod session;

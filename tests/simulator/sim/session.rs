@@ -277,6 +277,7 @@ impl Cluster {
         };
         if host.hears && host.known.as_ref().is_none_or(|(n, _)| n != number) {
             host.known = Some((*number, view.clone()));
+            host.routes.clone_from(&view.services);
         }
         let up_to_date = host.known.as_ref().is_some_and(|(n, _)| n == number);
         if let Some(asked) = self

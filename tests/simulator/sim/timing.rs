@@ -11,6 +11,8 @@ pub struct Timing {
     pub healthy_after: Duration,
     /// `LISTENS_AFTER`: the time until a program without a check listens on port 80.
     pub listens_after: Option<Duration>,
+    /// `WORKS_FOR`: the least time until a program ends by itself.
+    pub works_for: Duration,
     /// `ENDS_AFTER`: the least time from the stop signal to the end.
     pub ends_after: Duration,
 }
@@ -26,6 +28,7 @@ impl Timing {
         Self {
             healthy_after: time("HEALTHY_AFTER=").unwrap_or_default(),
             listens_after: time("LISTENS_AFTER="),
+            works_for: time("WORKS_FOR=").unwrap_or_default(),
             ends_after: time("ENDS_AFTER=").unwrap_or_default(),
         }
     }
