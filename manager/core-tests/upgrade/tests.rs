@@ -10,13 +10,13 @@ use manager_core::upgrade::{
     check_write, ends_way_back, next_step,
 };
 use model::object::{
-    Access, AccessEntry, Availability, Cluster, Key, Meta, Node, NodeRole, NodeState, Object, Token,
-    TokenKind, Volume,
+    Access, AccessEntry, Cluster, Key, Meta, Node, NodeRole, NodeState, Object, Token, TokenKind, Volume,
 };
 use model::spec::{ServiceMode, ServiceSpec};
 use model::{AccessId, Level, NodeId, Timestamp};
 
 use crate::orchestrate::tests::{Sim, image, node, spec};
+use crate::volumes::tests::{on, service};
 
 fn edit_node(sim: &mut Sim, id: u128, edit: impl FnOnce(&mut Node)) {
     let mut node = (**sim.state.node(NodeId(id)).unwrap()).clone();
@@ -125,12 +125,6 @@ fn creation(sim: &mut Sim, edit: impl FnOnce(&mut ServiceSpec)) -> Result<(), St
     checked(sim, admitted)
 }
 
-fn update(sim: &Sim, edit: impl FnOnce(&mut ServiceSpec)) -> Result<(), String> {
-    let mut new = (*sim.web().spec).clone();
-    edit(&mut new);
-    checked(sim, admit::update_service(&sim.state, "web", None, new, sim.now))
-}
-
 #[test]
 fn old_state_takes_only_revocations_and_the_removal_of_a_node() {
     let mut sim = cluster(8, &[9, 8]);
@@ -143,11 +137,7 @@ fn old_state_takes_only_revocations_and_the_removal_of_a_node() {
     assert!(check_write(&sim.state, &revocation, || Refusal::invalid("no")).is_ok());
 }
 
-/// A converted cluster in which n2 still runs the previous release. `web` has a task on each node.
-fn with_older_worker() -> Sim {
-    converted_with(spec("a", 2))
-}
-
+/// A converted cluster with one service, in which n2 still runs the previous release.
 fn converted_with(web: ServiceSpec) -> Sim {
     let mut sim = cluster(9, &[9, 8]);
     sim.create(web);
@@ -160,6 +150,13 @@ fn converted_with(web: ServiceSpec) -> Sim {
     sim
 }
 
+/// Commits a write that the leader must accept.
+fn pass(sim: &mut Sim, admitted: Result<Admitted, Refusal>) {
+    let txn = admitted.unwrap().txn;
+    check_write(&sim.state, &txn, || Refusal::invalid("not converted")).unwrap();
+    sim.commit(txn);
+}
+
 fn running_on(sim: &Sim, node: u128) -> usize {
     sim.running()
         .iter()
@@ -168,102 +165,42 @@ fn running_on(sim: &Sim, node: u128) -> usize {
 }
 
 #[test]
-fn a_write_that_would_give_an_older_worker_a_new_spec_names_it() {
-    let mut sim = with_older_worker();
-    let names_it =
-        |result: Result<(), String>| result.is_err_and(|text| text.contains("needs rswarm 0.9 on n2:"));
-    assert!(names_it(update(&sim, image("b"))));
-    assert!(names_it(creation(&mut sim, |s| s.mode = ServiceMode::Global)));
-    let only_there = |s: &mut ServiceSpec| s.task.placement.constraints = vec!["node.hostname==n2".into()];
-    assert!(names_it(creation(&mut sim, only_there)));
-    let mut promoted = node(2, "n2");
-    promoted.spec.role = NodeRole::Manager;
-    let txn = txn_of(Action::Put(Object::Node(promoted.into())));
-    assert!(names_it(checked(
-        &sim,
-        Ok(Admitted {
-            txn,
-            ..Admitted::default()
-        })
-    )));
-    assert!(advice(&sim.state).unwrap().contains("install rswarm 0.9 on n2."));
-
-    assert_eq!(creation(&mut sim, |_| {}), Ok(()), "n1 can run it");
-    assert_eq!(
-        update(&sim, |s| s.mode = ServiceMode::Replicated { replicas: 5 }),
-        Ok(())
-    );
-    assert_eq!(
-        update(&sim, |s| drop(s.labels.insert("a".into(), "b".into()))),
-        Ok(())
-    );
-    sim.node_seen(2, NodeState::Down);
-    assert_eq!(update(&sim, image("b")), Ok(()), "a lost host blocks no deploy");
-}
-
-#[test]
-fn an_older_worker_gets_a_new_spec_only_if_no_other_node_can_run_it() {
-    let mut sim = with_older_worker();
-    sim.scale(4);
-    sim.run(10);
-    assert_eq!((running_on(&sim, 1), running_on(&sim, 2)), (2, 2));
-
-    sim.update(image("b"));
-    sim.run(60);
-    assert_eq!((running_on(&sim, 1), running_on(&sim, 2)), (4, 0));
-
-    sim.update(image("a"));
-    sim.run(60);
-    assert!(running_on(&sim, 2) > 0, "the earlier spec is not new");
-
-    sim.update(image("c"));
-    sim.run(60);
-    assert_eq!(running_on(&sim, 2), 0);
-    sim.node_spec(1, |spec| spec.availability = Availability::Drain);
-    sim.run(60);
-    assert_eq!(running_on(&sim, 2), 4);
-    assert_eq!(update(&sim, |s| s.task.force_update += 1), Ok(()));
+fn an_older_worker_cannot_become_a_manager() {
+    let mut sim = converted_with(spec("a", 2));
+    let promote = |sim: &Sim| {
+        let mut promoted = (**sim.state.node(NodeId(2)).unwrap()).clone();
+        promoted.spec.role = NodeRole::Manager;
+        let txn = txn_of(Action::Put(Object::Node(promoted.into())));
+        check_write(&sim.state, &txn, || Refusal::invalid("no")).map_err(|refusal| refusal.to_string())
+    };
+    assert!(promote(&sim).is_err_and(|text| text.contains("needs rswarm 0.9 on n2:")));
+    assert!(advice(&sim.state).unwrap().contains("install rswarm 0.9 on n2"));
     edit_node(&mut sim, 2, |node| node.description.level = Level::OURS);
-    assert_eq!(sim.images(), ["c"; 4]);
-    assert_eq!(advice(&sim.state), None);
+    assert_eq!(promote(&sim), Ok(()));
 }
 
 #[test]
-fn a_global_service_that_has_changed_during_its_absence_returns_to_an_older_worker() {
-    let mut sim = converted_with(ServiceSpec {
-        mode: ServiceMode::Global,
-        ..spec("a", 1)
-    });
-    sim.node_seen(2, NodeState::Down);
-    sim.update(image("b"));
+fn an_older_worker_gets_its_share_of_a_new_spec() {
+    let mut sim = converted_with(spec("a", 2));
+    let update = admit::update_service(&sim.state, "web", None, spec("b", 4), sim.now);
+    pass(&mut sim, update);
     sim.run(60);
-    sim.node_seen(2, NodeState::Ready);
-    sim.run(60);
-    assert_eq!(sim.images(), ["b"; 2]);
+    assert_eq!(sim.images(), ["b"; 4]);
+    assert_eq!((running_on(&sim, 1), running_on(&sim, 2)), (2, 2));
+    assert_eq!(creation(&mut sim, |s| s.mode = ServiceMode::Global), Ok(()));
 }
 
 #[test]
-fn a_restart_is_no_new_spec() {
-    let mut sim = with_older_worker();
-    assert_eq!(update(&sim, |s| s.task.force_update += 1), Ok(()));
-    sim.update(|s| s.task.force_update += 1);
-    sim.run(60);
-    assert_eq!((running_on(&sim, 1), running_on(&sim, 2)), (1, 1));
-}
-
-#[test]
-fn no_change_strands_a_service_whose_volume_is_on_an_older_worker() {
-    use crate::volumes::tests::{on, service};
-    let mut sim = converted_with(on(service("web", 1, &["data"]), "n2"));
-    let removal = |sim: &Sim| checked(sim, admit::remove_services(&sim.state, &["web".into()]));
-    assert!(removal(&sim).is_err_and(|text| text.contains("needs rswarm 0.9 on n2:")));
-    sim.node_seen(2, NodeState::Down);
-    assert_eq!((update(&sim, image("b")), removal(&sim)), (Ok(()), Ok(())));
-    sim.update(image("b"));
-    sim.run(5);
-    sim.node_seen(2, NodeState::Ready);
-    sim.run(60);
-    assert_eq!(sim.images(), ["b"], "its host has only rebooted");
+fn a_service_whose_volume_is_on_an_older_worker_can_be_removed_and_return() {
+    let web = on(service("web", 1, &["data"]), "n2");
+    let mut sim = converted_with(web.clone());
+    let removal = admit::remove_services(&sim.state, &["web".into()]);
+    pass(&mut sim, removal);
+    sim.run(30);
+    let creation = admit::create_service(&sim.state, web, sim.now, &mut sim.ids);
+    pass(&mut sim, creation);
+    sim.run(30);
+    assert_eq!(sim.host_of("web"), 2);
 }
 
 #[test]

@@ -9,6 +9,7 @@ mod way_back;
 
 pub use conversion::conversion;
 pub(crate) use conversion::convert_backup;
-pub use older_programs::{check_client, check_join, check_node, check_workers, check_write, is_old};
+pub(crate) use older_programs::runs_older_program;
+pub use older_programs::{check_client, check_join, check_node, check_write, is_old};
 pub use timing::{ManagerAnswer, OldStateView, UpgradeStep, advice, check_wanted, next_step};
 pub use way_back::{WAY_BACK_TIME, ends_way_back};

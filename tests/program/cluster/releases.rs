@@ -158,7 +158,7 @@ fn late_manager_needs_the_new_program(bed: &Bed, late: &Host) -> Outcome {
 /// What each program may do before the conversion and after it. The host h5 is in no cluster.
 pub(crate) fn both_releases_keep_the_rules(bed: &Bed) -> Outcome {
     let (shop, old) = (Shop::open(bed, SITE, true)?, PREVIOUS.program()?);
-    let create = "service create -q --name blog --constraint node.hostname==h1 --update-monitor 0s web:v1";
+    let create = "service create -q --name blog --constraint node.hostname==h4 --update-monitor 0s web:v1";
     shop.serves_during(|| {
         // Until the conversion, a host can go back.
         for program in [ours(), &old, ours()] {
@@ -184,10 +184,11 @@ pub(crate) fn both_releases_keep_the_rules(bed: &Bed) -> Outcome {
         }
         late_manager_needs_the_new_program(bed, bed.host(3))?;
 
-        for line in ["service update -d --env-add A=1 shop_db", "node promote h4"] {
-            refused(bed, 1, line, &["E_LEVEL", "h4"])?;
-        }
+        // The worker h4 still runs the previous release.
+        refused(bed, 1, "node promote h4", &["E_LEVEL", "h4"])?;
         bed.ok(1, create)?;
+        bed.ok(1, "service update -q --env-add A=1 --update-monitor 1s blog")?;
+        prints(bed, 1, "exec blog.1 sh -c 'echo $A'", "1")?;
         let token = bed.ok(1, "swarm join-token -q worker")?;
         let join = format!("swarm join --token {} {}", token.trim(), bed.host(1).peer());
         refused(bed, 5, &join, &["E_LEVEL"])?;

@@ -10,7 +10,7 @@ use model::Level;
 
 use crate::adding::{Sshd, make_keys, start_sshd};
 use crate::bed::{Bed, Outcome, PATIENCE, contains, equal, is, text_of, until};
-use crate::earlier::{PREVIOUS, has_level};
+use crate::earlier::{PREVIOUS, has_level, prints};
 
 pub(crate) const TWO_HOSTS: &str = "two hosts of the real 0.8.0 are upgraded over ssh";
 pub(crate) const FOUR_HOSTS: &str = "four hosts of the real 0.8.0 are upgraded over ssh, after failures";
@@ -208,11 +208,17 @@ pub(crate) fn two_hosts_are_upgraded(bed: &Bed) -> Outcome {
     site.end()
 }
 
-/// The worker comes after the conversion, and its new program is broken.
+/// The worker gets an update while it runs the previous release. It comes after the conversion, and its new program is broken.
 pub(crate) fn no_program_is_put_back(bed: &Bed) -> Outcome {
     let site = Site::new(bed, "")?;
     let (at, worker) = (site.folder.display(), bed.host(2));
-    site.upgrade("h1", true, "until you upgrade them: h2")?;
+    site.upgrade("h1", true, "still need the upgrade: h2")?;
+    bed.ok(
+        1,
+        "service create -q --name blog --constraint node.hostname==h2 --update-monitor 0s web:v1",
+    )?;
+    bed.ok(1, "service update -q --env-add A=1 blog")?;
+    prints(bed, 1, "exec blog.1 sh -c 'echo $A'", "1")?;
     let said = site.upgrade(&format!("--program {at}/broken h2"), false, "no luck today")?;
     contains(&said, "puts no earlier release back. Containers keep running")?;
     let broken = fs::metadata(site.folder.join("broken"))?.len();
@@ -228,6 +234,7 @@ pub(crate) fn no_program_is_put_back(bed: &Bed) -> Outcome {
         true,
     )?;
     answers(bed, 2)?;
+    bed.ok(1, "service rm blog")?;
     site.end()
 }
 

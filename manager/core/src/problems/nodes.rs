@@ -11,8 +11,8 @@ use model::units::format_duration;
 use super::findings::{Findings, limited, object, service_object, services_on};
 use super::hosts;
 use super::observed::Observed;
-use crate::schedule::filter::runs_older_program;
 use crate::state::State;
+use crate::upgrade::runs_older_program;
 
 /// Lag up to which a manager only has a busy moment.
 const LAG_MAX: Duration = Duration::from_secs(10);
@@ -166,7 +166,7 @@ fn of_heard(state: &State, observed: &Observed<'_>, node: &Node, name: &str, rig
     if runs_older_program(state, node) {
         let summary = format!("Node {name} still runs rswarm 0.{}", node.description.level);
         out.add(K::NodeOutdated, own(), summary, format!("rswarm swarm upgrade {name}"))
-            .because("the services that run there cannot be changed until its upgrade: if it has the .deb or the RPM, install the new one");
+            .because("it lacks the fixes of this version, and cannot become a manager: if it has the .deb or the RPM, install the new one");
     }
     match observed.manager_lags.get(&node.id) {
         _ if is_leader || node.spec.role != NodeRole::Manager => {}

@@ -180,7 +180,6 @@ fn words(refused: ExclusionReason) -> &'static str {
         ExclusionReason::Resources => "insufficient resources",
         ExclusionReason::Constraint => "scheduling constraints not satisfied",
         ExclusionReason::Platform => "unsupported platform",
-        ExclusionReason::OlderProgram => "an older rswarm, which needs an upgrade",
         ExclusionReason::HostPort => "host-mode port already in use",
         ExclusionReason::MaxReplicas => "max replicas per node limit exceeded",
         ExclusionReason::CannotEncrypt => "cannot encrypt networks",
@@ -205,7 +204,6 @@ fn asked_of(state: &State, refused: ExclusionReason, task: &Task) -> String {
         ExclusionReason::NotReady
         | ExclusionReason::Volume
         | ExclusionReason::CannotEncrypt
-        | ExclusionReason::OlderProgram
         | ExclusionReason::Kept
         | ExclusionReason::Disk
         | ExclusionReason::Manager
@@ -298,7 +296,6 @@ fn reason(state: &State, node: &Node, refused: ExclusionReason, task: &Task) -> 
         | ExclusionReason::Platform
         | ExclusionReason::MaxReplicas
         | ExclusionReason::CannotEncrypt
-        | ExclusionReason::OlderProgram
         | ExclusionReason::Generic
         | ExclusionReason::Affinity
         | ExclusionReason::Kept

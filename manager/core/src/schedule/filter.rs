@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use model::object::{Availability, Node, NodeRole, NodeState, PortInUse, Service, SlotKey, Task};
-use model::spec::{ATTACHMENT_LABEL, TaskSpec, UpdateOrder};
+use model::object::{Availability, Node, NodeRole, NodeState, PortInUse, Service, Task};
+use model::spec::{TaskSpec, UpdateOrder};
 use model::task_state::DesiredState;
-use model::{Level, NodeId, ServiceId, Timestamp};
+use model::{NodeId, Timestamp};
 
 use super::affinity::Neighbours;
 use super::constraint::{self, Constraint, canonical};
@@ -31,8 +31,6 @@ pub enum ExclusionReason {
     Manager,
     /// The image of the task does not run on the platform of the node, or the node cannot give it its user namespace.
     Platform,
-    /// The node runs the previous release, and an upgraded node can take this spec from after the conversion.
-    OlderProgram,
     /// A host port of the task is in use on the node.
     HostPort,
     /// The service already has its maximum number of tasks on the node.
@@ -59,8 +57,6 @@ pub(super) struct Requirements {
     constraints: Option<Vec<Constraint>>,
     /// The service, if the policy may keep it off managers.
     confined: Option<Arc<Service>>,
-    /// The level that the program of the node should have; absent: any.
-    least_level: Option<Level>,
     neighbours: Neighbours,
     pub(super) volumes: VolumeNeeds,
     /// Whether only the free CPU and memory must be checked for each node. All other requirements are then equal for
@@ -95,7 +91,6 @@ impl Requirements {
                 .service(task.service)
                 .filter(|own| own.spec.is_confined)
                 .cloned(),
-            least_level: is_new_spec(state, task.service, &task.spec).then(|| state.level()),
             neighbours,
             volumes,
             is_size_alone,
@@ -149,24 +144,11 @@ impl Requirements {
         like: &Node,
         task: &Task,
     ) -> bool {
-        let is_plain = self.confined.is_none() || like.spec.role == NodeRole::Worker;
-        if self.is_size_alone && is_plain && !self.is_too_new_for(like) {
+        if self.is_size_alone && (self.confined.is_none() || like.spec.role == NodeRole::Worker) {
             return !fits(used, like, task);
         }
         let refuses = |node: &Arc<Node>| check_by(state, node, task, self).is_some();
         state.node(id).is_none_or(refuses)
-    }
-
-    fn is_too_new_for(&self, node: &Node) -> bool {
-        Some(node.description.level) < self.least_level
-    }
-
-    /// Whether an older worker leaves the task to an upgraded node. It takes the task if none can, as after the loss of a host.
-    fn leaves_to_upgraded(&self, state: &State, node: &Node, task: &Task) -> bool {
-        let can_take =
-            |other: &Arc<Node>| !self.is_too_new_for(other) && check_by(state, other, task, self).is_none();
-        let may_go_elsewhere = matches!(task.slot, SlotKey::Replica(_));
-        self.is_too_new_for(node) && may_go_elsewhere && state.nodes().any(can_take)
     }
 
     fn keeps_off(&self, state: &State, node: &Node) -> bool {
@@ -211,9 +193,6 @@ pub(super) fn check_by(
     if !runs_on(node, &task.spec) {
         return Some(ExclusionReason::Platform);
     }
-    if asked.leaves_to_upgraded(state, node, task) {
-        return Some(ExclusionReason::OlderProgram);
-    }
     if holds_port(state, node, task).is_some() || program_with_port(node, task).is_some() {
         return Some(ExclusionReason::HostPort);
     }
@@ -236,27 +215,6 @@ pub(super) fn check_by(
 /// Whether a node takes new tasks: it is ready, and neither paused nor drained.
 pub fn takes(node: &Node) -> bool {
     node.status.state == NodeState::Ready && node.spec.availability == Availability::Active
-}
-
-/// Whether a node still runs the release whose state was converted.
-pub(crate) fn runs_older_program(state: &State, node: &Node) -> bool {
-    (state.cluster()).is_some_and(|c| c.converted_at.is_some() && node.description.level < c.level)
-}
-
-/// Whether the stored service `id` did not have this spec before the conversion.
-/// The spec that connects a single container to a network comes from its node, and is never new.
-pub(crate) fn is_new_spec(state: &State, id: ServiceId, spec: &TaskSpec) -> bool {
-    let Some(converted_at) = state.cluster().and_then(|cluster| cluster.converted_at) else {
-        return false;
-    };
-    let had_it = |service: &Arc<Service>| {
-        let present = (service.origin.as_ref().map(|origin| origin.at), &service.spec);
-        let earlier = (service.history.iter()).map(|revision| (Some(revision.origin.at), &revision.spec));
-        (std::iter::once(present).chain(earlier))
-            .any(|(at, own)| at <= Some(converted_at) && is_same_but_restarted(&own.task, spec))
-    };
-    !state.service(id).is_some_and(had_it)
-        && !(spec.containers()).any(|own| own.labels.contains_key(ATTACHMENT_LABEL))
 }
 
 /// Whether two specs give the same containers, apart from the counter of restarts.

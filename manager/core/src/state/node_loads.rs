@@ -125,7 +125,6 @@ impl NodeClass {
         if about.cannot_map_users {
             word("cannot map users");
         }
-        word(&about.level.to_string());
         word(&about.platform.os);
         word(&about.platform.arch);
         for labels in [&spec.labels, &about.engine_labels] {

@@ -1,12 +1,9 @@
 //! Decides what a cluster accepts while its state, a node or a client is of an earlier release.
 
-use std::sync::Arc;
-
-use model::object::{Availability, Key, Node, NodeRole, NodeState, Object, Service};
-use model::{Level, NodeId};
+use model::Level;
+use model::object::{Key, Node, NodeRole, Object};
 
 use crate::decision::{Refusal, RefusalKind};
-use crate::schedule::filter;
 use crate::state::State;
 use crate::state::volumes::host_names;
 use crate::txn::{Action, Txn};
@@ -14,6 +11,11 @@ use crate::txn::{Action, Txn};
 /// Whether the state is that of an earlier release, and not converted yet.
 pub fn is_old(state: &State) -> bool {
     state.cluster().is_some_and(|cluster| cluster.level < Level::OURS)
+}
+
+/// Whether a node still runs the release whose state was converted.
+pub(crate) fn runs_older_program(state: &State, node: &Node) -> bool {
+    (state.cluster()).is_some_and(|c| c.converted_at.is_some() && node.description.level < c.level)
 }
 
 /// The release of a level, such as `0.9`.
@@ -68,7 +70,7 @@ pub fn check_client(client: Level) -> Result<(), Refusal> {
 ///
 /// # Errors
 /// On old state, that reason. Only the two changes pass that cannot wait: one of access, and the demotion or removal of a node.
-/// On converted state, as for [`check_workers`].
+/// On converted state, a [`Refusal`] with the workers of the previous release that would become managers.
 pub fn check_write(state: &State, txn: &Txn, waiting: impl FnOnce() -> Refusal) -> Result<(), Refusal> {
     if is_old(state) {
         let removes_node = |action: &Action| {
@@ -84,96 +86,22 @@ pub fn check_write(state: &State, txn: &Txn, waiting: impl FnOnce() -> Refusal) 
         let passes = txn.actions.iter().any(removes_node) || txn.actions.iter().all(is_about_access);
         return if passes { Ok(()) } else { Err(waiting()) };
     }
-    check_workers(state, txn)
-}
-
-/// The part of [`check_write`] for converted state.
-///
-/// # Errors
-/// A [`Refusal`] with the worker of the previous release that would get a new spec or become a manager.
-pub fn check_workers(state: &State, txn: &Txn) -> Result<(), Refusal> {
-    let may_have_older = state
-        .cluster()
-        .is_some_and(|cluster| cluster.converted_at.is_some());
-    for action in txn.actions.iter().filter(|_| may_have_older) {
-        if let Action::Put(Object::Service(service)) = action {
-            check_service(state, service)?;
-        }
-        if let Action::Delete(Key::Service(id)) = action
-            && let Some(service) = state.service(*id)
-        {
-            check_removal(state, service)?;
-        }
-        if let Action::Put(Object::Node(node)) = action
-            && changes_role(state, node, NodeRole::Manager)
-            && filter::runs_older_program(state, node)
-        {
-            refuse_for(state, "a promotion", std::iter::once(node.id))?;
-        }
+    let promoted = Vec::from_iter(txn.actions.iter().filter_map(|action| {
+        let Action::Put(Object::Node(node)) = action else {
+            return None;
+        };
+        (changes_role(state, node, NodeRole::Manager) && runs_older_program(state, node)).then_some(node.id)
+    }));
+    if promoted.is_empty() {
+        return Ok(());
     }
-    Ok(())
+    Err(Refusal::not_now(format!(
+        "E_LEVEL: a promotion needs rswarm {} on {}: upgrade there, and repeat the command",
+        release(Level::OURS),
+        host_names(state, promoted)
+    )))
 }
 
 fn changes_role(state: &State, new: &Node, role: NodeRole) -> bool {
     new.spec.role == role && state.node(new.id).is_some_and(|old| old.spec.role != role)
-}
-
-/// Refuses a new spec for a service that has a task on an older worker, or would need one there.
-fn check_service(state: &State, new: &Service) -> Result<(), Refusal> {
-    let stored = state.service(new.id);
-    let spec = &new.spec.task;
-    if stored.is_some_and(|stored| filter::is_same_but_restarted(&stored.spec.task, spec))
-        || !filter::is_new_spec(state, new.id, spec)
-    {
-        return Ok(());
-    }
-    let (older, upgraded): (Vec<&Arc<Node>>, Vec<_>) = (state.nodes())
-        .filter(|node| node.status.state != NodeState::Down)
-        .partition(|node| filter::runs_older_program(state, node));
-    let suits =
-        |node: &Node| node.spec.availability == Availability::Active && filter::may_run(state, node, new);
-    let needs_older = new.spec.mode.is_global() || !upgraded.iter().any(|node| suits(node));
-    let has_task =
-        |node: &Node| (state.tasks_of_node(node.id)).any(|t| t.service == new.id && t.desired.is_live());
-    let is_needed =
-        |node: &Node| has_task(node) || has_volume_of(state, node, new) || needs_older && suits(node);
-    let needed = older.iter().filter(|node| is_needed(node)).map(|node| node.id);
-    let change = format!("the new spec of service {}", new.spec.name);
-    refuse_for(state, &change, needed)
-}
-
-/// Refuses the removal of a service whose data is on an older worker. The next deploy would be refused, and the service would stay down.
-fn check_removal(state: &State, service: &Service) -> Result<(), Refusal> {
-    let is_needed = |node: &&Arc<Node>| {
-        filter::runs_older_program(state, node)
-            && node.status.state != NodeState::Down
-            && has_volume_of(state, node, service)
-    };
-    let change = format!(
-        "service {} can be stopped, but its removal, after which it could not return to its volume,",
-        service.spec.name
-    );
-    refuse_for(
-        state,
-        &change,
-        state.nodes().filter(is_needed).map(|node| node.id),
-    )
-}
-
-fn has_volume_of(state: &State, node: &Node, service: &Service) -> bool {
-    let mut volumes = crate::state::volumes::shared_by(service);
-    volumes.any(|(name, _)| state.volume(&name).is_some_and(|v| v.home == Some(node.id)))
-}
-
-/// Refuses `change` if there is an older worker in `nodes`.
-fn refuse_for(state: &State, change: &str, nodes: impl Iterator<Item = NodeId>) -> Result<(), Refusal> {
-    let mut nodes = nodes.peekable();
-    if nodes.peek().is_none() {
-        return Ok(());
-    }
-    Err(Refusal::not_now(format!(
-        "E_LEVEL: {change} needs rswarm {} on {}: upgrade there, and repeat the command",
-        release(Level::OURS),
-        host_names(state, nodes)
-    )))
 }

@@ -129,7 +129,7 @@ pub fn advice(state: &State) -> Option<String> {
     let older = Vec::from_iter(state.nodes().filter(|n| is_older(n.description.level)));
     (!older.is_empty()).then(|| {
         format!(
-            "the upgrade is not complete: install rswarm {} on {}. Until then, the services that run there cannot be changed",
+            "the upgrade is not complete: install rswarm {} on {}",
             release(Level::OURS),
             host_names(state, older.iter().map(|node| node.id))
         )

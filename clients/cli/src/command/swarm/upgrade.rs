@@ -453,7 +453,7 @@ fn result(stored: Level, members: &[Member]) -> Option<String> {
         )),
         Conversion::Done(None) => Some(format!("The state is converted to level {stored}.")),
         Conversion::Done(Some(workers)) => Some(format!(
-            "The state is converted to level {stored}. You cannot change the services on these workers until you upgrade them: {workers}."
+            "The state is converted to level {stored}. These workers still need the upgrade: {workers}."
         )),
     }
 }

@@ -38,7 +38,6 @@ pub(super) fn begin(
         &origin.narrowed(state, &origin.rights),
         Role::Deploy,
     )?;
-    manager_core::upgrade::check_workers(state, &whole.txn)?;
     follow::add_consequences(state, whole.clone(), &origin.actor, false)?;
     let commit = request.source.as_ref().and_then(|source| source.commit());
     if let Some((record, commit)) = state.follow(false, name).zip(commit) {
