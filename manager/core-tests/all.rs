@@ -150,7 +150,7 @@ mod traffic {
 }
 
 mod upgrade {
-    mod tests;
+    pub(crate) mod tests;
 
     mod conversion {
         mod tests;

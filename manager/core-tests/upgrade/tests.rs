@@ -1,18 +1,22 @@
 //! Tests of the rules for a cluster in which two releases run.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use manager_core::State;
 use manager_core::admit::{self, Admitted, Refusal};
 use manager_core::txn::{Action, Change, Txn};
 use manager_core::upgrade::{
     ManagerAnswer, OldStateView, UpgradeStep, advice, check_client, check_join, check_node, check_wanted,
-    check_write, ends_way_back, next_step,
+    check_write, end_of_way_back, next_step,
 };
 use model::object::{
     Access, AccessEntry, Cluster, Key, Meta, Node, NodeRole, NodeState, Object, Token, TokenKind, Volume,
+    VolumeOwner,
 };
-use model::spec::{ServiceMode, ServiceSpec};
+use model::spec::{Mount, MountKind, ServiceMode, ServiceSpec};
+use model::task_state::TaskState;
 use model::{AccessId, Level, NodeId, Timestamp};
 
 use crate::orchestrate::tests::{Sim, image, node, spec};
@@ -244,11 +248,11 @@ fn ends<T: Clone>(wrap: fn(Arc<T>) -> Object, before: &T, edit: Option<fn(&mut T
         before: Some(before),
         after,
     };
-    ends_way_back(&change, Timestamp(100))
+    end_of_way_back(&change, Timestamp(100)).is_some()
 }
 
 #[test]
-fn the_way_back_ends_with_a_revocation_a_new_key_or_a_move() {
+fn the_way_back_ends_with_a_revocation_or_a_new_key() {
     let sim = Sim::new(1);
     let cluster = |edit: fn(&mut Cluster)| ends(Object::Cluster, sim.state.cluster().unwrap(), Some(edit));
     assert!(cluster(|c| c.security.unlock_key = vec![1]));
@@ -267,20 +271,6 @@ fn the_way_back_ends_with_a_revocation_a_new_key_or_a_move() {
         Object::Node,
         manager,
         Some(|n| n.status.state = NodeState::Down)
-    ));
-
-    let homeless = manager_core::state::volumes::blank(&sim.state, "data".into());
-    let volume = Volume {
-        home: Some(NodeId(1)),
-        ..homeless.clone()
-    };
-    assert!(ends(Object::Volume, &volume, Some(|v| v.home = Some(NodeId(2)))));
-    assert!(ends(Object::Volume, &volume, Some(|v| v.epoch += 1)));
-    assert!(ends(Object::Volume, &volume, None));
-    assert!(!ends(
-        Object::Volume,
-        &homeless,
-        Some(|v| v.home = Some(NodeId(2)))
     ));
 
     let token = |expires_at| Access {
@@ -307,4 +297,135 @@ fn the_way_back_ends_with_a_revocation_a_new_key_or_a_move() {
     assert!(ends(Object::Access, &token(200), None));
     assert!(!ends(Object::Access, &token(200), Some(used)));
     assert!(!ends(Object::Access, &token(99), None), "it has expired");
+}
+
+#[test]
+fn the_way_back_ends_with_each_change_of_a_volume_but_routine_work() {
+    let sim = converted_with(service("web", 1, &["data"]));
+    let volume: &Volume = sim.state.volume("data").unwrap();
+    type Row = (&'static str, fn(&mut Volume), bool);
+    #[rustfmt::skip]
+    let rows: [Row; 9] = [
+        ("a move",           |v| v.home = Some(NodeId(7)),                              true),
+        ("a restore",        |v| v.epoch += 1,                                          true),
+        ("another standby",  |v| v.upkeep.standbys.push(NodeId(7)),                     true),
+        ("other settings",   |v| v.upkeep.protection.max_pause = Some(Duration::ZERO),  true),
+        ("another owner",    |v| v.owner = Some(VolumeOwner::Stack("other".into())),    true),
+        ("a backup",         |v| v.upkeep.last_backup = Some(Timestamp(5)),             false),
+        ("its schedule",     |v| v.upkeep.next_backup = Some(Timestamp(5)),             false),
+        ("a needless copy",  |v| v.upkeep.leave_copy(NodeId(7), Timestamp(5)),          false),
+        ("a late standby, without a failover", |v| v.upkeep.is_late = true,             false),
+    ];
+    for (name, edit, expected) in rows {
+        assert_eq!(ends(Object::Volume, volume, Some(edit)), expected, "{name}");
+    }
+    assert!(ends(Object::Volume, volume, None));
+    let unowned = Volume {
+        owner: None,
+        ..volume.clone()
+    };
+    let report = |v: &mut Volume| v.owner = Some(VolumeOwner::Stack("shop".into()));
+    assert!(!ends(Object::Volume, &unowned, Some(report)));
+}
+
+/// The causes for which the way back ends between two states.
+pub(crate) fn causes(before: &State, after: &State) -> String {
+    let keys = BTreeSet::from_iter(before.objects().chain(after.objects()).map(|object| object.key()));
+    let changes = keys.into_iter().map(|key| Change {
+        key,
+        before: before.object(key),
+        after: after.object(key),
+    });
+    Vec::from_iter(changes.filter_map(|change| end_of_way_back(&change, after.time()))).join("; ")
+}
+
+fn with_host_path(read_only: bool) -> ServiceSpec {
+    let mut web = spec("a", 1);
+    web.task.container.mounts.push(Mount {
+        kind: MountKind::Bind {
+            source: "/srv/db".into(),
+            propagation: String::new(),
+            non_recursive: false,
+            create_source: false,
+        },
+        target: "/data".into(),
+        read_only,
+    });
+    web
+}
+
+#[test]
+fn the_way_back_ends_with_each_change_of_a_service_that_has_data() {
+    let mut compose = spec("a", 1);
+    compose.task.available_at_start = true;
+    let services = [
+        ("a volume", service("web", 1, &["data"]), true),
+        ("a writable host path", with_host_path(false), true),
+        ("the files of its container", compose, true),
+        ("a read-only host path", with_host_path(true), false),
+        ("no data", spec("a", 1), false),
+    ];
+    fn crash(sim: &mut Sim) {
+        let mut task = sim.running()[0].clone();
+        task.status.state = TaskState::Failed;
+        sim.commit(txn_of(Action::Put(Object::Task(task.into()))));
+    }
+    fn stop(sim: &mut Sim) {
+        sim.admit(admit::switch_services(
+            &sim.state,
+            &["web".into()],
+            admit::Switch::Stop,
+            sim.now,
+        ));
+    }
+    fn remove(sim: &mut Sim) {
+        sim.admit(admit::remove_services(&sim.state, &["web".into()]));
+    }
+    type Event = (&'static str, fn(&mut Sim));
+    let events: [Event; 5] = [
+        ("an update", |sim| sim.update(image("b"))),
+        ("a scaling", |sim| sim.scale(0)),
+        ("a crash", crash),
+        ("a stop", stop),
+        ("a removal", remove),
+    ];
+    for (kind, web, has_data) in services {
+        for (event, happen) in events {
+            let mut sim = converted_with(web.clone());
+            sim.run(10);
+            let before = sim.state.clone();
+            happen(&mut sim);
+            sim.run(30);
+            let said = causes(&before, &sim.state);
+            assert_eq!(said.contains("service web"), has_data, "{kind}, {event}: {said}");
+            assert_eq!(said.is_empty(), !has_data, "{kind}, {event}: {said}");
+        }
+    }
+}
+
+#[test]
+fn the_way_back_ends_when_a_service_gains_or_loses_its_data() {
+    for (old, new) in [
+        (spec("a", 1), with_host_path(false)),
+        (with_host_path(false), spec("a", 1)),
+    ] {
+        let mut sim = converted_with(old);
+        let before = sim.state.clone();
+        sim.update(|web| *web = new);
+        assert!(causes(&before, &sim.state).contains("service web, which has data"));
+    }
+}
+
+#[test]
+fn the_way_back_outlives_the_upgrade_of_a_worker() {
+    let mut sim = converted_with(on(service("web", 1, &["data"]), "n2"));
+    sim.run(10);
+    let before = sim.state.clone();
+    for seen in [NodeState::Disconnected, NodeState::Ready] {
+        sim.node_seen(2, seen);
+        sim.run(5);
+    }
+    edit_node(&mut sim, 2, |node| node.description.level = Level::OURS);
+    sim.run(60);
+    assert_eq!(causes(&before, &sim.state), "");
 }

@@ -12,4 +12,4 @@ pub(crate) use conversion::convert_backup;
 pub(crate) use older_programs::runs_older_program;
 pub use older_programs::{check_client, check_join, check_node, check_write, is_old};
 pub use timing::{ManagerAnswer, OldStateView, UpgradeStep, advice, check_wanted, next_step};
-pub use way_back::{WAY_BACK_TIME, ends_way_back};
+pub use way_back::{WAY_BACK_TIME, end_of_way_back};

@@ -254,16 +254,22 @@ fn go_back(bed: &Bed, key: Option<&str>, without_folder: Option<u8>) -> Outcome 
     (managers(bed).iter()).try_for_each(|host| has_level(bed, host.number, Level::PREVIOUS))
 }
 
-/// Up, back, and up again. A revocation then ends the way back.
-fn way_back_with(bed: &Bed, shop: Shop, key: Option<&str>, without_folder: Option<u8>) -> Outcome {
-    let upgrade = || {
-        install(bed, &[4, 3, 2, 1], ours(), key)?;
+/// Up, back, and up again with the worker last. The line `last` then ends the way back, and each manager logs the `cause`.
+fn way_back_with(
+    bed: &Bed,
+    shop: Shop,
+    key: Option<&str>,
+    without_folder: Option<u8>,
+    (last, cause): (&str, &str),
+) -> Outcome {
+    let upgrade = |order: &[u8]| {
+        install(bed, order, ours(), key)?;
         is_converted(bed)?;
         have_way_back(bed, true)
     };
     bed.ok(1, "token create --grant admin pipeline")?;
     shop.serves_during(|| {
-        upgrade()?;
+        upgrade(&[4, 3, 2, 1])?;
         bed.ok(1, "network create later")?;
         go_back(bed, key, without_folder)?;
         bed.refused(1, "network inspect later", "not found")?;
@@ -273,20 +279,33 @@ fn way_back_with(bed: &Bed, shop: Shop, key: Option<&str>, without_folder: Optio
         )?;
         bed.runs(1, "blog", bed.hosts.all().len()).map(drop)
     })?;
-    shop.serves_during(upgrade)?;
-    bed.ok(1, "token rm pipeline")?;
+    shop.serves_during(|| upgrade(&[3, 2, 1, 4]))?;
+    bed.ok(1, "service update -q --force shop_web")?;
+    have_way_back(bed, true)?;
+    bed.ok(1, last)?;
     have_way_back(bed, false)?;
+    until("each manager logs the cause", PATIENCE, || {
+        Ok(is(
+            managers(bed).iter().all(|host| host.log().contains(cause)),
+            true,
+        ))
+    })?;
     shop.check_renewal()
 }
 
 pub(crate) fn way_back(bed: &Bed) -> Outcome {
-    way_back_with(bed, Shop::open(bed, SITE, true)?, None, Some(3))
+    let end = (
+        "service update -q --force shop_db",
+        "service shop_db, which has data",
+    );
+    way_back_with(bed, Shop::open(bed, SITE, true)?, None, Some(3), end)
 }
 
 pub(crate) fn locked_way_back(bed: &Bed) -> Outcome {
     let shop = Shop::open(bed, SITE, true)?;
     bed.ok(1, "swarm update --autolock=true")?;
-    way_back_with(bed, shop, Some(&bed.ok(1, "swarm unlock-key -q")?), None)
+    let end = ("token rm pipeline", "access was revoked");
+    way_back_with(bed, shop, Some(&bed.ok(1, "swarm unlock-key -q")?), None, end)
 }
 
 /// All daemons stop, and the node with the database comes back late. No other node may start the database on an empty volume.

@@ -140,6 +140,22 @@ fn a_home_that_shuts_down_gets_time_for_its_last_round_before_a_failover() {
 }
 
 #[test]
+fn the_way_back_of_an_upgrade_outlives_a_new_leader_but_no_standby_that_falls_behind() {
+    use crate::upgrade::tests::causes;
+    let mut hosts = Hosts::with(2, database(AUTO));
+    hosts.skip(10);
+    let before = hosts.state.clone();
+    hosts.new_leader();
+    for _ in 0..8 {
+        hosts.steps(1);
+        assert_eq!(causes(&before, &hosts.state), "");
+    }
+    hosts.lose(2, 40);
+    assert_eq!(hosts.standbys(), [2]);
+    assert_has(&causes(&before, &hosts.state), "volume data");
+}
+
+#[test]
 fn the_managers_say_why_they_do_not_fail_over() {
     type Row = (&'static str, fn(&mut Hosts));
     let rows: [Row; 5] = [

@@ -168,7 +168,6 @@ impl StateMachine {
         let result = self.state.apply(&entry);
         if let Ok(changes) = &result {
             self.published.audit.applied(index, &entry.txn);
-            let ends_way_back = || (changes.items.iter()).any(|change| upgrade::ends_way_back(change, now));
             match old {
                 Some(old) if !upgrade::is_old(&self.state) && self.level.is_behind(&self.state) => {
                     // A restore converts too, and nothing leads back behind it.
@@ -177,12 +176,12 @@ impl StateMachine {
                         self.keep_way_back(old, id).await;
                     }
                 }
-                None if self.has_way_back && ends_way_back() => {
-                    way_back::end(
-                        &self.dir,
-                        "access was revoked, a key has changed, or a volume has moved or was removed",
-                    );
-                    self.has_way_back = false;
+                None if self.has_way_back => {
+                    let cause = |change| upgrade::end_of_way_back(change, now);
+                    if let Some(why) = changes.items.iter().find_map(cause) {
+                        way_back::end(&self.dir, &why);
+                        self.has_way_back = false;
+                    }
                 }
                 Some(_) | None => {}
             }

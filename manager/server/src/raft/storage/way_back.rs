@@ -77,7 +77,10 @@ fn remove(dir: &Path) -> io::Result<()> {
 pub(super) fn end(dir: &Path, why: &str) {
     let (path, existed) = (path_in(dir), exists(dir));
     match remove(dir) {
-        Ok(()) if existed => tracing::info!("removed {}, because {why}", path.display()),
+        Ok(()) if existed => tracing::info!(
+            "the way back to the previous release has ended, because {why}: removed {}",
+            path.display()
+        ),
         Ok(()) => {}
         Err(error) => tracing::error!(
             "cannot remove {}, although {why}: {error}. Remove it by hand, and do not go back to it",
