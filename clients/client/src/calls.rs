@@ -2,6 +2,8 @@
 
 pub(crate) mod old_state;
 
+pub use old_state::removal;
+
 use std::convert::Infallible;
 use std::marker::PhantomData;
 use std::path::{Path, PathBuf};
@@ -24,8 +26,8 @@ use proto::control::tokens_client::TokensClient;
 use proto::control::usage_client::UsageClient;
 use proto::control::volumes_client::VolumesClient;
 use proto::control::{
-    CreateReply, CreateRequest, Filter, GetInfoRequest, GetRequest, Info, ListRequest, RemoveRequest, Spec,
-    UpdateReply, UpdateRequest, spec,
+    CreateReply, CreateRequest, Filter, GetInfoRequest, GetRequest, Info, ListRequest, Spec, UpdateReply,
+    UpdateRequest, spec,
 };
 use proto::convert::WireError;
 use proto::host::host_client::HostClient;
@@ -568,11 +570,7 @@ impl<E: CallError> Client<E> {
 
     /// Removes one object.
     pub async fn remove(&self, kind: Kind, reference: String, force: bool) -> Result<(), E> {
-        let request = RemoveRequest {
-            kind: kind.into(),
-            references: vec![reference],
-            force,
-        };
+        let request = removal(kind, reference, force);
         self.reply(self.control().remove(request).await).await.map(drop)
     }
 

@@ -32,7 +32,7 @@ pub async fn update_spec<E: CallError>(
         };
         match client
             .control()
-            .update(crate::calls::old_state::without_spec(request))
+            .update(crate::calls::old_state::about_node(request))
             .await
         {
             Ok(reply) => return Ok((node, reply.into_inner().warnings)),

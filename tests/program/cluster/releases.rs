@@ -168,9 +168,13 @@ pub(crate) fn both_releases_keep_the_rules(bed: &Bed) -> Outcome {
             create,
             "service update -d --env-add A=1 shop_web",
             "stack deploy -d -c shop.yml shop",
+            "service scale -d shop_web=4",
+            "service rm shop_web",
+            "stack rm shop",
         ] {
-            refused(bed, 1, line, &["h2", "h3"])?;
+            refused(bed, 1, line, &["h2", "h3", "the command of rswarm 0.8"])?;
         }
+        bed.ok(1, "node update --label-add rack=a h4")?;
         leader_among(bed, 1, &[2, 3])?;
         refused(bed, 1, "swarm update --level newest", &["h2", "h3"])?;
         bed.ok(2, "service update -d --label-add team=blue shop_web")?;

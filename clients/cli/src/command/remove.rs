@@ -1,6 +1,5 @@
 //! Removes objects of the cluster.
 
-use proto::control::RemoveRequest;
 use proto::types::Kind;
 
 use crate::client::{Client, Fail};
@@ -43,11 +42,7 @@ pub(super) async fn remove_one(
     reference: &str,
     force: bool,
 ) -> Result<(), Fail> {
-    let request = RemoveRequest {
-        kind: kind.into(),
-        references: vec![reference.to_owned()],
-        force,
-    };
+    let request = client::calls::removal(kind, reference.to_owned(), force);
     let reply = client.control().remove(request).await?.into_inner();
     reply.warnings.iter().for_each(|warning| render::warn(warning));
     Ok(())

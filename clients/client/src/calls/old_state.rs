@@ -1,11 +1,11 @@
-//! Keeps the writes of this client away from the leader of an earlier release, which would drop what it does not know.
+//! Keeps the writes of this client away from the leader of an earlier release, which would drop what it does not know, and decides no results.
 
 use std::time::Duration;
 
 use model::access::Role;
 use proto::control::control_client::ControlClient;
 use proto::control::problems_client::ProblemsClient;
-use proto::control::{Filter, GetInfoRequest, ListProblemsRequest, ListRequest};
+use proto::control::{Filter, GetInfoRequest, ListProblemsRequest, ListRequest, RemoveRequest};
 use proto::release;
 use proto::roles::AnsweredBy;
 use proto::rpc::CallTransport;
@@ -19,27 +19,55 @@ const SPEC_WRITES: [&str; 3] = [
     "/rswarm.control.Control/Update",
     "/rswarm.control.Control/DeployStack",
 ];
+/// The other calls that change a service or a stack. A command that cannot deploy a service again must not stop or remove it.
+const SERVICE_WRITES: [&str; 12] = [
+    "/rswarm.control.Control/ReplaceFile",
+    "/rswarm.control.Control/Remove",
+    "/rswarm.control.Control/ScaleServices",
+    "/rswarm.control.Control/SwitchServices",
+    "/rswarm.control.Control/RollbackService",
+    "/rswarm.control.Control/RebalanceService",
+    "/rswarm.control.Control/SteerRollout",
+    "/rswarm.control.Control/RunJob",
+    "/rswarm.control.Control/RemoveStacks",
+    "/rswarm.control.Control/RollbackStack",
+    "/rswarm.control.Follows/FollowStack",
+    "/rswarm.control.Follows/SteerFollow",
+];
 /// Longest wait for the conversion of the state. It follows the start of the last manager within seconds.
 const CONVERSION_WAIT: Duration = Duration::from_secs(10);
 /// Pause between two looks at the level of the state.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// Marks a request that each release takes whole.
+/// Marks a request that changes or removes a node.
 #[derive(Clone, Copy)]
-struct WithoutSpec;
+struct AboutNode;
 
-/// The request for a change of a node. It passes during an upgrade, which may need a drain.
-pub(crate) fn without_spec<T>(message: T) -> tonic::Request<T> {
+/// The request for a change of a node. It passes during an upgrade, which may need a drain, or the removal of a lost host.
+pub(crate) fn about_node<T>(message: T) -> tonic::Request<T> {
     let mut request = tonic::Request::new(message);
-    request.extensions_mut().insert(WithoutSpec);
+    request.extensions_mut().insert(AboutNode);
     request
 }
 
+/// The request that removes one object.
+pub fn removal(kind: Kind, reference: String, force: bool) -> tonic::Request<RemoveRequest> {
+    let message = RemoveRequest {
+        kind: kind.into(),
+        references: vec![reference],
+        force,
+    };
+    match kind {
+        Kind::Node => about_node(message),
+        _ => tonic::Request::new(message),
+    }
+}
+
 /// What a request changes.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Write {
-    /// It carries a spec, and needs converted state.
-    Spec,
+    /// A service, a stack or an object that they use. This needs converted state.
+    Workload,
     /// The previous release takes it whole.
     Other,
 }
@@ -48,15 +76,16 @@ impl Write {
     /// The change of the cluster that a request makes; `None` if it needs no check. `is_own_daemon`: the daemon is this process.
     pub(super) fn of<B>(request: &Request<B>, is_own_daemon: bool) -> Option<Self> {
         let rpc = proto::authz::rpc(request.uri().path())?;
-        if SPEC_WRITES.contains(&rpc.path) && request.extensions().get::<WithoutSpec>().is_none() {
-            return Some(Self::Spec);
+        let waits = SPEC_WRITES.contains(&rpc.path) || (SERVICE_WRITES.contains(&rpc.path) && !is_own_daemon);
+        if waits && request.extensions().get::<AboutNode>().is_none() {
+            return Some(Self::Workload);
         }
         let is_write = rpc.answered_by == AnsweredBy::Leader && rpc.least_role() > Some(Role::Read);
         (is_write && !is_own_daemon).then_some(Self::Other)
     }
 }
 
-/// Checks that the cluster takes `write` whole. For a spec, it waits at most [`CONVERSION_WAIT`] for the conversion of the state.
+/// Checks that the cluster takes `write` whole. For a workload, it waits at most [`CONVERSION_WAIT`] for the conversion of the state.
 ///
 /// # Errors
 /// FAILED_PRECONDITION with the hosts that need the upgrade, or the error of a call.
@@ -113,7 +142,60 @@ pub(super) async fn check(transport: impl CallTransport + Clone, write: Write) -
         names => format!("upgrade the managers that lack rswarm 0.{own}: {names}"),
     };
     Err(Status::failed_precondition(format!(
-        "E_LEVEL: rswarm 0.{own} writes no spec to a cluster of level {}, which could lose settings: {step}. Nothing was changed",
-        info.level
+        "E_LEVEL: rswarm 0.{own} changes no services, stacks or their objects while the cluster has level {}: {step}. Until then, \
+         use the command of rswarm 0.{}. Nothing was changed",
+        info.level,
+        model::Level::PREVIOUS
     )))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn write<T>(call: &str, message: tonic::Request<T>, is_own_daemon: bool) -> Option<Write> {
+        let mut request = Request::post(call).body(()).unwrap();
+        *request.extensions_mut() = message.into_parts().1;
+        Write::of(&request, is_own_daemon)
+    }
+
+    #[test]
+    fn a_command_changes_no_workload_in_old_state_and_a_daemon_writes_no_spec() {
+        let of = |call, is_own_daemon| write(call, tonic::Request::new(()), is_own_daemon);
+        for call in SPEC_WRITES {
+            assert_eq!(
+                [of(call, false), of(call, true)],
+                [Some(Write::Workload); 2],
+                "{call}"
+            );
+        }
+        for call in SERVICE_WRITES {
+            assert_eq!(
+                [of(call, false), of(call, true)],
+                [Some(Write::Workload), None],
+                "{call}"
+            );
+        }
+        for call in [
+            "/rswarm.control.Control/UpdateCluster",
+            "/rswarm.control.Tokens/RevokeTokens",
+        ] {
+            assert_eq!(of(call, false), Some(Write::Other), "{call}");
+        }
+    }
+
+    #[test]
+    fn only_a_node_is_removed_from_old_state() {
+        for (kind, expected) in [
+            (Kind::Node, Write::Other),
+            (Kind::Service, Write::Workload),
+            (Kind::Secret, Write::Workload),
+        ] {
+            let request = removal(kind, "name".into(), false);
+            assert_eq!(
+                write("/rswarm.control.Control/Remove", request, false),
+                Some(expected)
+            );
+        }
+    }
 }
