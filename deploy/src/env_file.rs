@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use model::InvalidValue;
 use model::spec::Reading;
 
-use crate::files::Source;
+use crate::files::{Files, ReadError, Source};
 use crate::interpolate::{Vars, interpolate};
 use crate::node::{FILE_MAX, Position};
 use crate::problem::{Problem, Report};
@@ -25,6 +25,54 @@ pub struct EnvFile {
     pub warnings: Vec<Problem>,
     /// The variables that became blanks, because they have no value.
     pub unset_variables: BTreeSet<String>,
+}
+
+/// Decodes a file of variables, which `is_raw` or in Compose's grammar. Its comments may have any encoding.
+///
+/// # Errors
+/// The file is no text, or a name or a value has another encoding.
+pub fn decode_env_file(bytes: &[u8], is_raw: bool) -> Result<String, ReadError> {
+    let (text, is_malformed) = model::bom::decode_lossy(bytes)?;
+    match is_malformed.then(|| first_replaced_line(&text, is_raw)).flatten() {
+        None => Ok(text),
+        Some(line) => Err(ReadError::Other(format!(
+            "line {line} has a name or a value that is not UTF-8: save the file as UTF-8. That changes the value, because rswarm 0.8 and \
+             Compose read each such byte as U+FFFD. To keep a password that a database has stored, write U+FFFD in its place"
+        ))),
+    }
+}
+
+/// The first line that has U+FFFD outside a comment. For a value of several lines, it is the line of the name.
+fn first_replaced_line(text: &str, is_raw: bool) -> Option<u64> {
+    let is_replaced = |part: &str| part.contains(char::REPLACEMENT_CHARACTER);
+    if is_raw {
+        let is_wrong = |line: &str| !line.trim_start().starts_with('#') && is_replaced(line);
+        return (1..)
+            .zip(text.lines())
+            .find_map(|(number, line)| is_wrong(line).then_some(number));
+    }
+    let mut reader = EnvReader::new(text, 0);
+    while reader.skip_blank_lines() {
+        let line = reader.at.line;
+        let is_wrong = match reader.statement() {
+            Ok((_, value)) => value.as_deref().is_some_and(is_replaced),
+            Err(_) => is_replaced(reader.take_line()),
+        };
+        if is_wrong {
+            return Some(line);
+        }
+    }
+    None
+}
+
+/// Reads and decodes a file of variables; see [`decode_env_file`]. Its name is its path.
+pub(crate) fn read_env_source(files: &dyn Files, path: &str, is_raw: bool) -> Result<Source, ReadError> {
+    let text = decode_env_file(&files.read(path, FILE_MAX)?, is_raw)?;
+    files.note_source(path, &text);
+    Ok(Source {
+        name: path.to_owned(),
+        text,
+    })
 }
 
 /// Parses a file in Compose's grammar. `${NAME}` has the value of `vars`, else that of a line above.
@@ -49,15 +97,7 @@ pub(crate) fn add_variables(
     all: &mut BTreeMap<String, String>,
     report: &mut Report,
 ) {
-    let file = report.file(&source.name);
-    let mut reader = EnvReader {
-        rest: &source.text,
-        at: Position {
-            file,
-            line: 1,
-            column: 1,
-        },
-    };
+    let mut reader = EnvReader::new(&source.text, report.file(&source.name));
     if has_cr_alone(reader.rest) {
         return report.problem(reader.at, "", CR_ALONE);
     }
@@ -106,6 +146,17 @@ struct EnvReader<'a> {
 }
 
 impl<'a> EnvReader<'a> {
+    fn new(text: &'a str, file: usize) -> Self {
+        Self {
+            rest: text,
+            at: Position {
+                file,
+                line: 1,
+                column: 1,
+            },
+        }
+    }
+
     fn take(&mut self, bytes: usize) -> &'a str {
         let (taken, rest) = self.rest.split_at(bytes);
         self.rest = rest;

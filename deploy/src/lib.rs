@@ -22,7 +22,7 @@ pub use node::FILE_MAX;
 // Step 2: variables.
 mod env_file;
 mod interpolate;
-pub use env_file::{EnvFile, read_env_file};
+pub use env_file::{EnvFile, decode_env_file, read_env_file};
 pub use interpolate::Vars;
 
 // In place of step 2: Kubernetes manifests as a stack file.

@@ -17,6 +17,7 @@ use model::spec::Reading;
 
 use crate::compose::{ComposeFile, DataSource};
 use crate::convert::{Converted, OtherWriters, ServiceOutline, StackEnvironment, convert, validate};
+use crate::env_file::read_env_source;
 use crate::files::{Files, ReadError, Source, read_source};
 use crate::interpolate::{Vars, interpolate};
 use crate::kubernetes::ManifestFile;
@@ -213,10 +214,10 @@ impl<'a> ProjectLoader<'a> {
         read_source(self.project.files, path)
     }
 
-    /// Reads an env file of an included project. Its `.env` has been counted with its compose file.
+    /// Reads an env file of another project. An included `.env` has been counted with its compose file.
     fn read_env(&mut self, path: &str, is_default: bool) -> Result<Source, ReadError> {
         self.count_reads(usize::from(!is_default))?;
-        read_source(self.project.files, path)
+        read_env_source(self.project.files, path, false)
     }
 
     fn count_reads(&mut self, files: usize) -> Result<(), ReadError> {

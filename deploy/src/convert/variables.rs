@@ -6,8 +6,8 @@ use model::spec::{Labels, Reading};
 
 use super::context::{ProjectNode, StackContext};
 use crate::compose::{ComposeHook, ComposeService, ComposeVariable};
-use crate::env_file::{add_raw_variables, add_variables};
-use crate::files::{ReadError, read_source};
+use crate::env_file::{add_raw_variables, add_variables, read_env_source};
+use crate::files::ReadError;
 
 /// Variables by name. A variable without a value is removed from those of the image.
 type Variables = BTreeMap<String, Option<String>>;
@@ -24,8 +24,9 @@ pub(super) fn of_service(service: &ComposeService, stack: &mut StackContext<'_>)
     let with_own = |name: &str| vars(name).or_else(|| all.get(name).cloned().flatten());
     for (i, file) in service.env_file.iter().enumerate() {
         let name = stack.path(&file.path);
-        match read_source(stack.environment.files, &name) {
-            Ok(source) if file.is_raw || stack.report.reading == Reading::Swarm => {
+        let is_raw = file.is_raw || stack.report.reading == Reading::Swarm;
+        match read_env_source(stack.environment.files, &name, is_raw) {
+            Ok(source) if is_raw => {
                 add_raw_variables(&source, vars, &mut from_files, stack.report);
             }
             Ok(source) => add_variables(&source, &with_own, &mut from_files, stack.report),
@@ -71,7 +72,7 @@ pub(super) fn labels(service: &ComposeService, stack: &mut StackContext<'_>) -> 
     let mut all = Labels::new();
     for (i, file) in service.label_file.iter().enumerate() {
         let name = stack.path(&file.value);
-        match read_source(stack.environment.files, &name) {
+        match read_env_source(stack.environment.files, &name, false) {
             // As in Compose, these files see no variables of the environment.
             Ok(source) => add_variables(&source, &|_| None, &mut all, stack.report),
             Err(e) => {

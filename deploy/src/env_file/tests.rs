@@ -118,3 +118,35 @@ fn any_text_gives_variables_or_problems_inside_the_file() {
         }
     }
 }
+
+#[test]
+fn only_a_comment_may_have_another_encoding() {
+    // The file, and its wrong line in Compose's grammar and as raw lines.
+    let rows: [(&[u8], [Option<u64>; 2]); 7] = [
+        (b"# Passwort f\xfcr db\r\nA=1\r\n", [None, None]),
+        (b"A=1 # f\xfcr\nB='2' # f\xfcr", [None, Some(1)]),
+        (b"# f\xfcr\nPW=gr\xfcn\n", [Some(2), Some(2)]),
+        (b"A=1\nGR\xdcN=1\n", [Some(2), Some(2)]),
+        (b"A='a #\xfc'\n", [Some(1), Some(1)]),
+        (b"A='a\n#\xfc'\n", [Some(1), None]),
+        ("PW=gr\u{fffd}n\n".as_bytes(), [None, None]),
+    ];
+    for (bytes, lines) in rows {
+        for (is_raw, line) in [false, true].into_iter().zip(lines) {
+            let said = decode_env_file(bytes, is_raw)
+                .err()
+                .map(|error| error.to_string());
+            let start = said.as_deref().and_then(|said| said.split(" has a name").next());
+            assert_eq!(
+                start,
+                line.map(|line| format!("line {line}")).as_deref(),
+                "{bytes:?}"
+            );
+            assert!(said.is_none_or(|said| said.contains("That changes the value")));
+        }
+    }
+    assert!(
+        decode_env_file(b"A\0=\x001\0", false).is_err(),
+        "UTF-16 without its mark"
+    );
+}

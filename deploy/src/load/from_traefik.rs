@@ -112,7 +112,7 @@ fn is_stack(source: &Source) -> bool {
 fn other_stack(loader: &mut ProjectLoader<'_>, source: &Source) -> (YamlNode, String) {
     let (folder, given) = (parent(&source.name), loader.project.vars);
     let mut beside = BTreeMap::new();
-    if let Ok(file) = loader.read(&format!("{folder}/.env")) {
+    if let Ok(file) = loader.read_env(&format!("{folder}/.env"), false) {
         add_variables(&file, given, &mut beside, &mut loader.report);
     }
     let vars = |name: &str| given(name).or_else(|| beside.get(name).cloned());

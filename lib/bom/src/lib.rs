@@ -13,13 +13,25 @@ pub struct EncodingError {
 /// # Errors
 /// The bytes have another encoding, or are no text.
 pub fn decode(bytes: &[u8]) -> Result<String, EncodingError> {
+    decode_with(bytes, true).map(|(text, _)| text)
+}
+
+/// As [`decode`], but malformed bytes become U+FFFD. Also tells whether there were any.
+///
+/// # Errors
+/// The bytes are no text.
+pub fn decode_lossy(bytes: &[u8]) -> Result<(String, bool), EncodingError> {
+    decode_with(bytes, false)
+}
+
+fn decode_with(bytes: &[u8], is_strict: bool) -> Result<(String, bool), EncodingError> {
     let (text, _, is_malformed) = encoding_rs::UTF_8.decode(bytes);
     // No text has zero bytes. UTF-16 without its mark has many, and may be valid UTF-8 apart from them.
-    match text.split_once(|c| c == '\0' || (is_malformed && c == char::REPLACEMENT_CHARACTER)) {
+    match text.split_once(|c| c == '\0' || (is_strict && is_malformed && c == char::REPLACEMENT_CHARACTER)) {
         Some((before, _)) => Err(EncodingError {
             line: before.split('\n').count(),
         }),
-        None => Ok(text.into_owned()),
+        None => Ok((text.into_owned(), is_malformed)),
     }
 }
 

@@ -216,13 +216,21 @@ impl<'a> FoundProject<'a> {
     }
 
     fn source(&self, name: &str) -> Result<Source, Problem> {
+        self.decoded(name, |bytes| Ok(model::bom::decode(bytes)?))
+    }
+
+    fn decoded(
+        &self,
+        name: &str,
+        decode: fn(&[u8]) -> Result<String, deploy::ReadError>,
+    ) -> Result<Source, Problem> {
         let path = self.path(name);
         let (name, bytes) = match name {
             STANDARD_INPUT => ("<stdin>", Ok(self.options.standard_input.clone())),
             _ => (name, self.machine.files.read(&path, deploy::FILE_MAX)),
         };
         let name = name.to_owned();
-        match bytes.and_then(|bytes| Ok(model::bom::decode(&bytes)?)) {
+        match bytes.and_then(|bytes| decode(&bytes)) {
             Ok(text) => {
                 self.recorder.note_source(&path, &text);
                 Ok(Source { name, text })
@@ -237,7 +245,7 @@ impl<'a> FoundProject<'a> {
         out: &impl Messages,
     ) -> Result<BTreeMap<String, String>, StackError> {
         let source = self
-            .source(name)
+            .decoded(name, |bytes| deploy::decode_env_file(bytes, false))
             .map_err(|problem| StackError::Problems(vec![problem]))?;
         let read =
             deploy::read_env_file(&source, &|name| self.variable(name)).map_err(StackError::Problems)?;
