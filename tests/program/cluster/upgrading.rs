@@ -266,7 +266,9 @@ pub(crate) fn an_upgrade_stops_and_goes_on(bed: &Bed) -> Outcome {
     let previous = "--program /usr/local/bin/rswarm.previous h1";
     upgrade(previous, false, "copy that file first")?;
     let back = format!("--program {at}/old h1");
-    upgrade(&back, true, "[1/1] h1 is healthy")?;
+    let said = upgrade(&back, true, "[1/1] h1 is healthy")?;
+    contains(&said, "The named nodes run rswarm 0.8")?;
+    equal("a word of going back", said.contains("can still go back"), false)?;
     equal(
         "program after the way back",
         programs(bed)?[0]["rswarm"],

@@ -101,7 +101,7 @@ pub(super) async fn run(client: &Client, args: &UpgradeArgs) -> Result<(), Fail>
         .map_err(unchanged)?;
     let stored = client.cluster().await?.level;
     if hosts.values().any(Host::is_manager)
-        && version.is_some_and(|version| versions::converts(&version, stored))
+        && (version.as_ref()).is_some_and(|version| versions::converts(version, stored))
     {
         render::line(
             "When all managers run it, the cluster converts its state. From then on, this command puts no earlier release back.",
@@ -111,9 +111,9 @@ pub(super) async fn run(client: &Client, args: &UpgradeArgs) -> Result<(), Fail>
         return Ok(());
     }
     let mut interrupts = Interrupts::catch()?;
+    // A program for another processor tells its version only on its hosts.
+    let mut version = version.unwrap_or_default();
     let work = async {
-        // A program for another processor tells its version only on its hosts.
-        let mut version = String::new();
         for host in hosts.values() {
             render::progress(&format!("Preparing {}", host.name()));
             let prepared = interrupts
@@ -137,7 +137,7 @@ pub(super) async fn run(client: &Client, args: &UpgradeArgs) -> Result<(), Fail>
     }
     outcome?;
     interrupts
-        .allow(conclude(client, chosen.len(), args.timeout))
+        .allow(conclude(client, chosen.len(), &version, args.timeout))
         .await
 }
 
@@ -195,6 +195,9 @@ async fn well_cluster(
         match members.and_then(|members| order::prove(&members, chosen).map(|()| members)) {
             Ok(members) => return Ok(members),
             Err(why) if Instant::now() >= deadline => {
+                if let Ok(Some(step)) = late_managers(client).await {
+                    return Err(Fail::new(format!("{why}: {step}")));
+                }
                 return Err(Fail::new(format!(
                     "{why}: bring all nodes back (a locked manager needs `rswarm swarm unlock`), remove lost ones, or name the nodes to upgrade. If a daemon does not start after an upgrade, and the state is not converted, replace its program by the file with the ending .previous beside it"
                 )));
@@ -202,6 +205,11 @@ async fn well_cluster(
             Err(_) => sleep(PAUSE).await,
         }
     }
+}
+
+async fn late_managers(client: &Client) -> Result<Option<String>, Fail> {
+    let (stored, members) = (client.cluster().await?.level, client.nodes(&[]).await?);
+    Ok(versions::step_for_late_managers(stored, &members))
 }
 
 /// The login on the host of a node. `address` is the one that the user gave, and `is_here` tells that this command runs there.
@@ -415,19 +423,19 @@ async fn rollback_refusal(client: &Client, host: &Host, known: Level) -> Result<
 }
 
 /// Tells the result. If all managers run this release, it first waits at most `limit` for the conversion of the state.
-async fn conclude(client: &Client, chosen: usize, limit: Duration) -> Result<(), Fail> {
+async fn conclude(client: &Client, chosen: usize, version: &str, limit: Duration) -> Result<(), Fail> {
     let deadline = Instant::now() + limit;
     let look = async || Ok::<_, Fail>((client.cluster().await?.level, client.nodes(&[]).await?));
     loop {
         let why = match look().await {
-            Ok((stored, members)) => match result(stored, &members) {
+            Ok((stored, members)) => match result(version, stored, &members) {
                 Some(result) => {
                     let which = if chosen < members.len() {
                         "The named"
                     } else {
                         "All"
                     };
-                    render::line(format!("{which} nodes run the new program.\n{result}"));
+                    render::line(format!("{which} nodes run {result}"));
                     return Ok(());
                 }
                 None => "`rswarm status` tells what the leader waits for".to_owned(),
@@ -444,16 +452,22 @@ async fn conclude(client: &Client, chosen: usize, limit: Duration) -> Result<(),
     }
 }
 
-/// What has become of the state, and the next step; absent while its conversion is due.
-fn result(stored: Level, members: &[Member]) -> Option<String> {
-    match Conversion::of(stored, members) {
-        Conversion::Due => None,
-        Conversion::HeldBy(managers) => Some(format!(
-            "The state is not converted, so each host can still go back. To convert it, upgrade these managers: {managers}."
-        )),
-        Conversion::Done(None) => Some(format!("The state is converted to level {stored}.")),
-        Conversion::Done(Some(workers)) => Some(format!(
-            "The state is converted to level {stored}. These workers still need the upgrade: {workers}."
-        )),
+/// The program that the nodes run, what has become of the state, and the next step; absent while its conversion is due.
+fn result(version: &str, stored: Level, members: &[Member]) -> Option<String> {
+    if versions::is_earlier(version) {
+        return Some(format!("rswarm {version}."));
     }
+    let state = match Conversion::of(stored, members) {
+        Conversion::Due => return None,
+        Conversion::HeldBy(managers) => format!(
+            "The state is not converted, so each host can still go back. To convert it, upgrade these managers: {managers}."
+        ),
+        Conversion::Done(None) => format!("The state is converted to level {stored}."),
+        Conversion::Done(Some(workers)) => {
+            format!(
+                "The state is converted to level {stored}. These workers still need the upgrade: {workers}."
+            )
+        }
+    };
+    Some(format!("the new program.\n{state}"))
 }

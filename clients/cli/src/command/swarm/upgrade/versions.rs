@@ -80,6 +80,19 @@ pub(super) fn converts(version: &str, stored: Level) -> bool {
     stored < Level::OURS && level_of(version).is_some_and(|target| target >= Level::OURS)
 }
 
+/// Whether `version` is that of an earlier release than this one.
+pub(super) fn is_earlier(version: &str) -> bool {
+    level_of(version).is_some_and(|target| target < Level::OURS)
+}
+
+/// The way back into the cluster for the managers that have missed the conversion; absent if there are none.
+pub(super) fn step_for_late_managers(stored: Level, members: &[Member]) -> Option<String> {
+    let late = below(stored, managers(members))?;
+    Some(format!(
+        "the state was converted while {late} ran an earlier release, whose daemon now exits at its start. This command needs a running daemon, so install the new program there by hand, with its package or install.sh"
+    ))
+}
+
 /// How far an upgrade has come.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Conversion {
@@ -150,6 +163,17 @@ mod tests {
             let got = check_rollback("h1", Level::new(before), Level::new(stored));
             assert_eq!(got.is_ok(), is_allowed, "{before} {stored}");
         }
+    }
+
+    #[test]
+    fn a_manager_that_has_missed_the_conversion_needs_an_installation_by_hand() {
+        let step = |digits, stored| step_for_late_managers(Level::new(stored), &running("LFAW", digits));
+        let said = step("9988", 9).unwrap();
+        assert!(
+            said.contains("while h3 ran") && said.contains("by hand"),
+            "{said}"
+        );
+        assert_eq!([step("9988", 8), step("9998", 9)], [None, None]);
     }
 
     #[test]
