@@ -99,7 +99,7 @@ pub(super) async fn run(client: &Client, args: &SourceArgs) -> Result<(), Fail> 
             if files.len() > 1 {
                 render::line(format!("# ==> {} <==", path.display()));
             }
-            render::line(text.strip_suffix('\n').unwrap_or(text));
+            render::line(without_line_end(text));
         }
         return Ok(());
     };
@@ -113,6 +113,11 @@ pub(super) async fn run(client: &Client, args: &SourceArgs) -> Result<(), Fail> 
         command(name, reading, &source)
     ));
     Ok(())
+}
+
+/// A text without its last line end. A CR that stayed alone would be printed as an escape.
+fn without_line_end(text: &str) -> &str {
+    (text.strip_suffix("\r\n").or_else(|| text.strip_suffix('\n'))).unwrap_or(text)
 }
 
 /// The place of a file below the nearest folder that has all files. It never leads out of that folder, whatever the cluster has stored.
@@ -228,6 +233,12 @@ mod tests {
             let paths = Vec::from_iter(files(&source).keys().map(|path| path.display().to_string()));
             assert_eq!(paths.join(" "), wanted);
         }
+    }
+
+    #[test]
+    fn the_last_line_end_goes_whole() {
+        let texts = ["a\r\nb\r\n", "a\n\n", "a"];
+        assert_eq!(texts.map(without_line_end), ["a\r\nb", "a\n", "a"]);
     }
 
     #[test]
