@@ -158,7 +158,7 @@ mod traffic {
 }
 
 mod upgrade {
-    mod tests;
+    pub(crate) mod tests;
 
     mod conversion {
         mod tests;

@@ -158,7 +158,7 @@ fn late_manager_needs_the_new_program(bed: &Bed, late: &Host) -> Outcome {
 /// What each program may do before the conversion and after it. The host h5 is in no cluster.
 pub(crate) fn both_releases_keep_the_rules(bed: &Bed) -> Outcome {
     let (shop, old) = (Shop::open(bed, SITE, true)?, PREVIOUS.program()?);
-    let create = "service create -q --name blog --constraint node.hostname==h1 --update-monitor 0s web:v1";
+    let create = "service create -q --name blog --constraint node.hostname==h4 --update-monitor 0s web:v1";
     shop.serves_during(|| {
         // Until the conversion, a host can go back.
         for program in [ours(), &old, ours()] {
@@ -168,9 +168,13 @@ pub(crate) fn both_releases_keep_the_rules(bed: &Bed) -> Outcome {
             create,
             "service update -d --env-add A=1 shop_web",
             "stack deploy -d -c shop.yml shop",
+            "service scale -d shop_web=4",
+            "service rm shop_web",
+            "stack rm shop",
         ] {
-            refused(bed, 1, line, &["h2", "h3"])?;
+            refused(bed, 1, line, &["h2", "h3", "the command of rswarm 0.8"])?;
         }
+        bed.ok(1, "node update --label-add rack=a h4")?;
         leader_among(bed, 1, &[2, 3])?;
         refused(bed, 1, "swarm update --level newest", &["h2", "h3"])?;
         bed.ok(2, "service update -d --label-add team=blue shop_web")?;
@@ -184,10 +188,11 @@ pub(crate) fn both_releases_keep_the_rules(bed: &Bed) -> Outcome {
         }
         late_manager_needs_the_new_program(bed, bed.host(3))?;
 
-        for line in ["service update -d --env-add A=1 shop_db", "node promote h4"] {
-            refused(bed, 1, line, &["E_LEVEL", "h4"])?;
-        }
+        // The worker h4 still runs the previous release.
+        refused(bed, 1, "node promote h4", &["E_LEVEL", "h4"])?;
         bed.ok(1, create)?;
+        bed.ok(1, "service update -q --env-add A=1 --update-monitor 1s blog")?;
+        prints(bed, 1, "exec blog.1 sh -c 'echo $A'", "1")?;
         let token = bed.ok(1, "swarm join-token -q worker")?;
         let join = format!("swarm join --token {} {}", token.trim(), bed.host(1).peer());
         refused(bed, 5, &join, &["E_LEVEL"])?;
@@ -253,16 +258,22 @@ fn go_back(bed: &Bed, key: Option<&str>, without_folder: Option<u8>) -> Outcome 
     (managers(bed).iter()).try_for_each(|host| has_level(bed, host.number, Level::PREVIOUS))
 }
 
-/// Up, back, and up again. A revocation then ends the way back.
-fn way_back_with(bed: &Bed, shop: Shop, key: Option<&str>, without_folder: Option<u8>) -> Outcome {
-    let upgrade = || {
-        install(bed, &[4, 3, 2, 1], ours(), key)?;
+/// Up, back, and up again with the worker last. The line `last` then ends the way back, and each manager logs the `cause`.
+fn way_back_with(
+    bed: &Bed,
+    shop: Shop,
+    key: Option<&str>,
+    without_folder: Option<u8>,
+    (last, cause): (&str, &str),
+) -> Outcome {
+    let upgrade = |order: &[u8]| {
+        install(bed, order, ours(), key)?;
         is_converted(bed)?;
         have_way_back(bed, true)
     };
     bed.ok(1, "token create --grant admin pipeline")?;
     shop.serves_during(|| {
-        upgrade()?;
+        upgrade(&[4, 3, 2, 1])?;
         bed.ok(1, "network create later")?;
         go_back(bed, key, without_folder)?;
         bed.refused(1, "network inspect later", "not found")?;
@@ -272,20 +283,33 @@ fn way_back_with(bed: &Bed, shop: Shop, key: Option<&str>, without_folder: Optio
         )?;
         bed.runs(1, "blog", bed.hosts.all().len()).map(drop)
     })?;
-    shop.serves_during(upgrade)?;
-    bed.ok(1, "token rm pipeline")?;
+    shop.serves_during(|| upgrade(&[3, 2, 1, 4]))?;
+    bed.ok(1, "service update -q --force shop_web")?;
+    have_way_back(bed, true)?;
+    bed.ok(1, last)?;
     have_way_back(bed, false)?;
+    until("each manager logs the cause", PATIENCE, || {
+        Ok(is(
+            managers(bed).iter().all(|host| host.log().contains(cause)),
+            true,
+        ))
+    })?;
     shop.check_renewal()
 }
 
 pub(crate) fn way_back(bed: &Bed) -> Outcome {
-    way_back_with(bed, Shop::open(bed, SITE, true)?, None, Some(3))
+    let end = (
+        "service update -q --force shop_db",
+        "service shop_db, which has data",
+    );
+    way_back_with(bed, Shop::open(bed, SITE, true)?, None, Some(3), end)
 }
 
 pub(crate) fn locked_way_back(bed: &Bed) -> Outcome {
     let shop = Shop::open(bed, SITE, true)?;
     bed.ok(1, "swarm update --autolock=true")?;
-    way_back_with(bed, shop, Some(&bed.ok(1, "swarm unlock-key -q")?), None)
+    let end = ("token rm pipeline", "access was revoked");
+    way_back_with(bed, shop, Some(&bed.ok(1, "swarm unlock-key -q")?), None, end)
 }
 
 /// All daemons stop, and the node with the database comes back late. No other node may start the database on an empty volume.

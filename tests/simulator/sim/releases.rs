@@ -263,7 +263,7 @@ impl Releases {
             .rng
             .percent(50)
             .then(|| Duration::from_secs(5 + cluster.rng.below(25)));
-        let armed = made.map(|made| atomic::arm(&cluster.state, made, &Actor::default(), limit, now));
+        let armed = made.map(|made| atomic::arm(made, &Actor::default(), limit));
         cluster.ask("atomic deploys", armed)
     }
 }
