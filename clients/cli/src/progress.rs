@@ -12,11 +12,12 @@ mod warned;
 use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
+use client::calls::{OUTAGE_MAX, may_pass};
 use proto::control::{AwaitResultReply, AwaitResultRequest, Outcome, UpdateReply, WatchEvent, WatchRequest};
 use proto::types::Kind;
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
-use tonic::{Code, Status};
+use tonic::Status;
 
 pub(crate) use exit_code::{INTERRUPTED, TIMED_OUT};
 pub(crate) use missing_files::note_start;
@@ -29,8 +30,6 @@ use display::ProgressOutput;
 
 /// Pause before a failed call is repeated.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
-/// Longest time without an answer of a leader, for a command without `--timeout`.
-const OUTAGE_MAX: Duration = Duration::from_secs(600);
 /// Time without an answer after which the command says so. An election takes less.
 const OUTAGE_NOTED: Duration = Duration::from_secs(5);
 /// Longest wait for the watch to catch up with a report, and for a last report after `--timeout`.
@@ -112,7 +111,7 @@ impl AwaitedChange {
         let report = loop {
             let report = tokio::select! {
                 Some(event) = events.recv() => {
-                    board.apply(event)?;
+                    board.apply(event);
                     continue;
                 }
                 report = &mut asking => report?,
@@ -130,7 +129,7 @@ impl AwaitedChange {
             while board.is_behind(&report)
                 && let Ok(Some(event)) = timeout(LAG_MAX, events.recv()).await
             {
-                board.apply(event)?;
+                board.apply(event);
             }
             if report.outcome() != Outcome::Running {
                 break report;
@@ -142,15 +141,6 @@ impl AwaitedChange {
         board.show(&report);
         Ok(ending::tell(client, &board, &report).await)
     }
-}
-
-/// Whether a call may succeed later: the leader changes or is overloaded, or the daemon restarts.
-fn may_pass(status: &Status) -> bool {
-    std::error::Error::source(status).is_some()
-        || matches!(
-            status.code(),
-            Code::Unavailable | Code::DeadlineExceeded | Code::ResourceExhausted | Code::Cancelled
-        )
 }
 
 /// Asks for the next report, and repeats the call for at most `patience`.

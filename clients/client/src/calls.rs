@@ -187,6 +187,15 @@ pub fn is_unreachable(status: &Status) -> bool {
         .is_some_and(|source| source.is::<ConnectError>() || source.is::<PortError>())
 }
 
+/// Longest time for which a wait for a result goes on without the answer of a leader, unless the user gives a limit.
+pub const OUTAGE_MAX: std::time::Duration = std::time::Duration::from_secs(600);
+
+/// Whether a call may succeed later: the leader changes or is overloaded, or the daemon restarts.
+pub fn may_pass(status: &Status) -> bool {
+    std::error::Error::source(status).is_some()
+        || matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded | Code::ResourceExhausted | Code::Cancelled)
+}
+
 /// Whether an error is an answer: there is no such thing, or none for this node or user.
 pub fn means_none(code: Code) -> bool {
     matches!(

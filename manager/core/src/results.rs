@@ -17,6 +17,8 @@ use model::{ServiceId, TaskId, Timestamp};
 use self::versions::Versions;
 use crate::access::Sight;
 use crate::deploys::{self, ServiceResult};
+use crate::state::deploy_records::has_steps_left;
+use crate::state::migrations::is_job;
 use crate::state::{Kind, State, stack_of_service};
 
 /// What a command waits for.
@@ -143,24 +145,18 @@ impl Part<'_> {
     }
 }
 
-/// The outcome of services together. The wait goes on while one of them works, so that the report tells how all have ended.
-fn of_parts(parts: &[&Part<'_>]) -> Outcome {
-    let live = || {
-        parts
-            .iter()
-            .filter(|part| !part.is_replaced)
-            .map(|part| part.result)
-    };
-    let ended = parts
-        .iter()
-        .map(|part| part.outcome())
-        .filter(|own| *own != Outcome::Running);
-    let is_open = live().any(|own| own == ServiceResult::Works) || live().max() == Some(ServiceResult::Waits);
-    if is_open {
-        Outcome::Running
-    } else {
-        ended.max().unwrap_or(Outcome::Succeeded)
+/// The outcome of services together. After a failure, the wait goes on while others work, so that the report tells how they have ended.
+/// Jobs do not hold it then, because they may take hours.
+fn of_parts(state: &State, parts: &[&Part<'_>]) -> Outcome {
+    let live = || parts.iter().filter(|part| !part.is_replaced);
+    let worst = live().map(|part| part.result).max();
+    let has_failed = matches!(worst, Some(ServiceResult::Failed(_)));
+    let works = live().any(|part| part.result == ServiceResult::Works && !(has_failed && is_job(state, part.view.service)));
+    if works || worst == Some(ServiceResult::Waits) {
+        return Outcome::Running;
     }
+    let ended = parts.iter().map(|part| part.outcome()).filter(|own| *own != Outcome::Running);
+    ended.max().unwrap_or(Outcome::Succeeded)
 }
 
 /// The outcome of an atomic deploy that has gone back, and what the way back adds to its cause.
@@ -189,6 +185,7 @@ fn of_record(stack: &Stack, record: &DeployRecord, services: Outcome) -> Outcome
         DeployResult::Running => Outcome::Running,
         DeployResult::Succeeded => Outcome::Succeeded,
         DeployResult::Superseded => Outcome::Failed,
+        DeployResult::Paused if has_steps_left(stack, record) => Outcome::Failed,
         DeployResult::Paused if record.blamed.is_none() => Outcome::Succeeded,
         DeployResult::Paused => Outcome::Paused,
         DeployResult::Failed | DeployResult::RolledBack if record.may_go_back => Outcome::Running,
@@ -317,7 +314,7 @@ pub fn report(sight: Sight<'_>, change: &AwaitedChange, now: Timestamp) -> Repor
         counts_all || (records.iter()).any(|(stack, record)| touches(stack, record, part.view.service.id))
     };
     let counted = Vec::from_iter(parts.iter().filter(counts));
-    let of_services = of_parts(&counted).max(if causes.is_empty() {
+    let of_services = of_parts(state, &counted).max(if causes.is_empty() {
         Outcome::Succeeded
     } else {
         Outcome::Failed

@@ -12,7 +12,6 @@ use proto::shared_specs::SharedSpecs;
 use super::display::{BARS_MAX, Display, ProgressOutput, Summary};
 use super::followed::Followed;
 use super::missing_files;
-use crate::client::Fail;
 use crate::render::one_line;
 
 /// One of the services.
@@ -59,12 +58,9 @@ impl<'a> Board<'a> {
         }
     }
 
-    /// Applies one event of the watch. A snapshot contains all objects.
-    ///
-    /// # Errors
-    /// The event has an object that this program cannot read.
-    pub(super) fn apply(&mut self, event: WatchEvent) -> Result<(), Fail> {
-        let mut changed = SharedSpecs::read_all(event.changed)?;
+    /// Applies one event of the watch. A snapshot contains all objects. Objects that this program cannot read get no progress.
+    pub(super) fn apply(&mut self, event: WatchEvent) {
+        let mut changed = SharedSpecs::read_all(event.changed).unwrap_or_default();
         missing_files::warn(&changed, event.snapshot);
         self.index = event.index;
         if event.snapshot {
@@ -75,7 +71,7 @@ impl<'a> Board<'a> {
         changed.sort_by_key(|object| !matches!(object, Object::Service(_)));
         let mut touched: BTreeSet<ServiceId> = changed.into_iter().filter_map(|o| self.put(o)).collect();
         for key in event.removed {
-            if let Key::Task(task) = Key::try_from(key)?
+            if let Ok(Key::Task(task)) = Key::try_from(key)
                 && let Some(id) = self.owners.remove(&task)
                 && let Some(entry) = self.entries.get_mut(&id)
             {
@@ -88,7 +84,6 @@ impl<'a> Board<'a> {
         touched.sort_by_key(|id| self.entries.get(id).map(|entry| entry.followed.name()));
         touched.into_iter().for_each(|id| self.show_progress(id));
         self.show_summary();
-        Ok(())
     }
 
     /// Stores an object, and returns its service.

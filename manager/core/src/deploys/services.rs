@@ -14,6 +14,7 @@ use crate::network::routes::service_named;
 use crate::orchestrate::{dependencies, is_paused_by_failure};
 use crate::state::State;
 use crate::state::deploy_records::still_migrates;
+use crate::state::migrations::is_repeated_by_rollback;
 
 /// Longest wait for work that no progress deadline ends, such as a migration.
 pub(crate) const WORK_MAX: Duration = Duration::from_secs(24 * 3600);
@@ -94,17 +95,27 @@ pub(crate) fn of_all(state: &State, views: &[ServiceView<'_>], now: Timestamp) -
 /// Crashes before the time `patient_until` do not count.
 fn of_view(state: &State, view: &ServiceView<'_>, patient_until: Timestamp, now: Timestamp) -> ServiceResult {
     let own = alone(state, view, patient_until, now);
-    if own == ServiceResult::Waits && is_blocked(state, view, patient_until, now) {
-        return ServiceResult::Blocked;
+    if own != ServiceResult::Waits {
+        own
+    } else if is_blocked(state, view, patient_until, now) {
+        ServiceResult::Blocked
+    } else if view.service.login_moves.is_empty() && !is_held(state, view.service) {
+        // The next plan lets it start.
+        ServiceResult::Works
+    } else {
+        own
     }
-    own
+}
+
+/// Whether the planner holds the rollout or a task of a service back, for a dependency or a running attempt.
+fn is_held(state: &State, service: &Service) -> bool {
+    let mut tasks = state.tasks_of_service(service.id);
+    dependencies::rollout_waits(state, service).is_some() || tasks.any(|task| dependencies::task_waits(state, task).is_some())
 }
 
 /// The required dependencies for which a service waits.
 pub(crate) fn unmet<'a>(state: &'a State, service: &'a Service) -> impl Iterator<Item = &'a Dependency> {
-    let mut tasks = state.tasks_of_service(service.id);
-    let waits = dependencies::rollout_waits(state, service).is_some()
-        || tasks.any(|task| dependencies::task_waits(state, task).is_some());
+    let waits = is_held(state, service);
     (service.spec.task.depends_on.iter())
         .filter(move |on| waits && !on.optional && !dependencies::holds(state, on))
 }
@@ -117,6 +128,10 @@ fn is_blocked(state: &State, view: &ServiceView<'_>, patient_until: Timestamp, n
             let Some(other) = service_named(state, &dependency.service) else {
                 continue;
             };
+            // The dependents of a rollback start although its migration fails.
+            if is_repeated_by_rollback(state, other) {
+                continue;
+            }
             let theirs = state.view_since(other, view.since);
             let lacks_check = |t: &Task| t.is_live() && t.check_standing() == CheckStanding::StillMissing;
             let is_never_healthy = dependency.condition == DependencyCondition::Healthy
@@ -208,8 +223,8 @@ fn of_busy(
         return ServiceResult::Failed("its rollout has ended with failures");
     }
     let live = || view.current().filter(|t| t.is_live());
-    let is_held = |t: &Task| t.desired == DesiredState::Ready && t.missing_since.is_none() && !t.lacks_node();
-    let waits = !service.spec.task.depends_on.is_empty() && live().all(is_held);
+    let is_prepared = |t: &Task| t.desired == DesiredState::Ready && t.missing_since.is_none() && !t.lacks_node();
+    let waits = !service.spec.task.depends_on.is_empty() && live().all(is_prepared);
     let deadline = service.spec.update.progress_deadline;
     // A rollout has its own deadlines, and a job or a first start may be working on data.
     let may_take_long = waits

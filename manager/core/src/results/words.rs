@@ -17,7 +17,7 @@ use crate::deploys::{ServiceResult, unmet};
 use crate::stacks::way_back::last_good;
 use crate::state::State;
 use crate::state::deploy_records::goes_back;
-use crate::state::migrations::is_awaited;
+use crate::state::migrations::is_job;
 use crate::state::volumes::host_name;
 
 /// Maximum number of services in the line about the versions that serve.
@@ -125,10 +125,8 @@ fn of_success(part: &Part<'_>) -> String {
             "{}: `rswarm service promote {name}` or `rswarm service abort {name}`",
             update.message
         ),
-        ServiceStanding::Failed(_) => {
-            format!("service {name} has failed, but a rollback does not wait for its migration")
-        }
         ServiceStanding::Busy
+        | ServiceStanding::Failed(_)
         | ServiceStanding::Running
         | ServiceStanding::Converged
         | ServiceStanding::Paused(_) => {
@@ -313,10 +311,7 @@ pub(super) fn of_record(stack: &Stack, record: &DeployRecord) -> Option<String> 
 
 /// The versions of the ready tasks of the first services.
 pub(super) fn serving(state: &State, parts: &[Part<'_>]) -> String {
-    let serves = |part: &&Part<'_>| {
-        let spec = &part.view.service.spec;
-        !spec.mode.is_job() && !is_awaited(state, &spec.name) && !part.view.is_done()
-    };
+    let serves = |part: &&Part<'_>| !is_job(state, part.view.service) && !part.view.is_done();
     let mut all = Vec::from_iter(parts.iter().filter(serves));
     all.sort_by_key(|part| {
         (

@@ -41,6 +41,7 @@ async fn lead(writer: &WriteQueue) {
         sleep((began.elapsed() * REST_FACTOR).min(TICK)).await;
         let matters = |object: &Object| match object {
             Object::Stack(_) => true,
+            Object::Node(_) => !awaited.is_empty(),
             Object::Service(service) => awaited.contains(&service.id),
             Object::Task(task) => awaited.contains(&task.service),
             _ => false,

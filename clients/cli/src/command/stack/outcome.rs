@@ -57,6 +57,7 @@ impl Before {
         let request = AwaitResultRequest {
             services: services.map(|c| c.id.clone()).collect(),
             decided_at_ms: reply.decided_at_ms,
+            version: reply.version,
             stack: self.name.clone(),
             revision: reply.revision,
             awaits_untouched: self.awaits_untouched,

@@ -7,19 +7,17 @@ use proto::control::GetRequest;
 use proto::types::Kind;
 use tonic::Code;
 
-use crate::calls::{CallError, Client};
+use crate::calls::{CallError, Client, OUTAGE_MAX, may_pass};
 
 /// The first pause between two reads. Each further one is twice as long.
 const PAUSE_MIN: Duration = Duration::from_millis(5);
 /// The longest pause between two reads.
 const PAUSE_MAX: Duration = Duration::from_millis(500);
-/// Longest wait for a new leader.
-const ELECTION_MAX: Duration = Duration::from_secs(60);
 
 /// Returns the results of a stack, oldest first. An unknown stack has none.
 ///
 /// # Errors
-/// The call is refused, or no leader answers for a minute.
+/// The call is refused, or no leader answers for [`OUTAGE_MAX`].
 pub async fn results<E: CallError>(client: &Client<E>, stack: &str) -> Result<Vec<DeployRecord>, E> {
     let began = Instant::now();
     loop {
@@ -28,9 +26,9 @@ pub async fn results<E: CallError>(client: &Client<E>, stack: &str) -> Result<Ve
             reference: stack.to_owned(),
         };
         let reply = client.control().get(request).await;
-        match reply.as_ref().err().map(tonic::Status::code) {
-            Some(Code::NotFound) => return Ok(Vec::new()),
-            Some(Code::Unavailable | Code::DeadlineExceeded) if began.elapsed() < ELECTION_MAX => {
+        match &reply {
+            Err(status) if status.code() == Code::NotFound => return Ok(Vec::new()),
+            Err(status) if may_pass(status) && began.elapsed() < OUTAGE_MAX => {
                 tokio::time::sleep(PAUSE_MAX).await;
             }
             _ => {
@@ -57,8 +55,12 @@ pub async fn wait_for_result<E: CallError>(
 ) -> Result<Option<DeployRecord>, E> {
     let (began, mut pause) = (Instant::now(), PAUSE_MIN);
     loop {
-        let all = results(client, stack).await?;
-        let record = all.into_iter().find(|record| record.revision == revision);
+        let rest = limit.saturating_sub(began.elapsed()).saturating_add(PAUSE_MAX);
+        let Ok(all) = tokio::time::timeout(rest, results(client, stack)).await else {
+            let text = format!("no leader has answered in time: `rswarm stack history {stack}` shows the result later");
+            return Err(tonic::Status::unavailable(text).into());
+        };
+        let record = all?.into_iter().find(|record| record.revision == revision);
         if began.elapsed() >= limit || record.as_ref().is_none_or(|own| !own.is_open() || is_enough(own)) {
             return Ok(record);
         }
