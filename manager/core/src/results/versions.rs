@@ -2,11 +2,10 @@
 
 use model::Timestamp;
 use model::object::{Service, Task};
-use model::spec::ServiceSpec;
+use model::spec::{ServiceSpec, TaskSpec};
 use model::standing::{ServiceView, has_failed};
 use model::task_state::TaskState;
 
-use crate::schedule::filter::is_same_but_restarted;
 use crate::state::deploy_records::goes_back;
 
 /// The specs of a service around a change.
@@ -52,9 +51,9 @@ impl<'a> Versions<'a> {
     /// Whether a later update has replaced the spec that the change has made. A restart replaces nothing.
     pub(super) fn is_replaced(&self) -> bool {
         let own = self.service.history.iter().rfind(|r| r.origin.at == self.since);
-        self.is_later()
-            && !goes_back(self.service)
-            && own.is_some_and(|own| !is_same_but_restarted(&own.spec.task, &self.service.spec.task))
+        let present = &self.service.spec.task;
+        let restarted = own.map(|own| TaskSpec { force_update: present.force_update, ..own.spec.task.clone() });
+        self.is_later() && !goes_back(self.service) && restarted.is_some_and(|own| !own.runs_like(present))
     }
 
     /// Whether the service has tasks of two versions, or may get them.

@@ -225,15 +225,6 @@ pub(crate) fn passes_pause(service: &Service) -> bool {
     service.spec.mode == ServiceMode::Global && service.is_between_specs()
 }
 
-/// Whether two specs give the same containers, apart from the counter of restarts.
-pub(crate) fn is_same_but_restarted(old: &TaskSpec, new: &TaskSpec) -> bool {
-    let restarted = || TaskSpec {
-        force_update: new.force_update,
-        ..old.clone()
-    };
-    old.runs_like(new) || (old.force_update != new.force_update && restarted().runs_like(new))
-}
-
 fn cannot_encrypt(node: &Node, task: &Task) -> bool {
     node.description.tunnel_key.is_none() && task.spec.networks.iter().any(|n| n.encrypted)
 }

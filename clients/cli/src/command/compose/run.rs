@@ -1,12 +1,10 @@
 //! `compose run`: deploys the dependencies of a service, and a job in place of the service itself. Without files, it only creates the job.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use client::detach_keys::DetachKeys;
 use client::stack::{self, DeployAttempts, FoundProject, Machine, NoMessages, ProjectOptions, Start};
 use model::compose_names::CONTAINER_NAME_LABEL;
-use model::object::Service;
 use model::spec::{NAME_MAX, STACK_LABEL, ServiceSpec};
 use proto::control::{Change, Goal, ListFollowsRequest, StackChange};
 use proto::types::Kind;

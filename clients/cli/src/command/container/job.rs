@@ -41,7 +41,7 @@ pub(super) async fn run(
     how: Follow,
 ) -> Result<u8, Fail> {
     let spec = service_spec(config, node, how.detach)?;
-    let id = create(client, &spec, false).await?;
+    let id = create(client, &spec, false).await?.id;
     follow(
         client,
         (&id, &spec),
