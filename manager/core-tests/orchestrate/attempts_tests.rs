@@ -196,14 +196,38 @@ fn a_restart_ends_an_attempt_that_hangs() {
 }
 
 #[test]
-fn a_server_that_was_awaited_by_mistake_changes_when_nobody_awaits_it() {
+fn an_attempt_outlasts_the_dependency_on_it_and_a_server_needs_one_restart() {
     let mut sim = deployed(&shop(&MODES[1], ["db", "1", "app"]));
-    let mut next = shop(&MODES[1], ["db", "2", "app"]);
-    deploy(&mut sim, &next);
+    let mut next = shop(&MODES[1], ["db2", "2", "app"]);
     next[2].task.depends_on.clear();
-    sim.follows_changes = true;
     deploy(&mut sim, &next);
-    assert_eq!(images(&sim, JOB), ["2"]);
+    assert_eq!(
+        (images(&sim, "shop_db"), images(&sim, JOB)),
+        (vec!["db"], vec!["1"])
+    );
+    assert!(shown(&sim, JOB).ends_with(WAIT));
+    sim.admit(admit::switch_services(
+        &sim.state,
+        &[JOB.into()],
+        Switch::Restart,
+        sim.now,
+    ));
+    sim.run(40);
+    assert_eq!(
+        (images(&sim, "shop_db"), images(&sim, JOB)),
+        (vec!["db2"], vec!["2"])
+    );
+    next[1].task.container.image = "3".into();
+    deploy(&mut sim, &next);
+    assert_eq!(images(&sim, JOB), ["3"]);
+}
+
+#[test]
+fn a_drain_waits_for_the_attempt_of_an_awaited_global_service() {
+    let mut sim = deployed(&shop(&ServiceMode::Global, ["db", "1", "app"]));
+    sim.node_spec(1, |node| node.availability = Availability::Drain);
+    sim.run(10);
+    assert_eq!(images(&sim, JOB), ["1", "1"]);
 }
 
 #[test]
@@ -374,6 +398,14 @@ fn a_prune_leaves_a_job_until_its_attempt_has_ended() {
         assert!(
             deploy(&mut sim, &all[..1]).contains("job shop_job is no longer part of stack shop, but stays")
         );
+        end(&mut sim, (JOB, 1), TaskState::Failed);
+        sim.run(20);
+        assert!(
+            images(&sim, JOB).is_empty() && shown(&sim, JOB).contains("service rm"),
+            "{mode:?}"
+        );
+        deploy(&mut sim, &all);
+        assert_eq!(images(&sim, JOB), ["1"], "{mode:?}");
         end(&mut sim, (JOB, 1), TaskState::Complete);
         deploy(&mut sim, &all[..1]);
         assert_eq!(sim.state.services().count(), 1, "{mode:?}");

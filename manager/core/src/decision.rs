@@ -146,7 +146,7 @@ impl Refusal {
         Self::new(RefusalKind::InUse, message)
     }
 
-    /// The refusal of a request while `service` is stopped or has not finished its run.
+    /// The refusal of a request while `service` is stopped.
     pub(crate) fn until(service: &str, message: String) -> Self {
         Self {
             awaited: Some(service.to_owned()),

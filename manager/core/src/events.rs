@@ -283,6 +283,7 @@ mod tests {
             history: Vec::new(),
             failed_versions: Vec::new(),
             restored_version: None,
+            is_dropped: false,
             oldest_revision: 0,
             update: None,
             scaled: None,

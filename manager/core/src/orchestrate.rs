@@ -59,8 +59,8 @@ pub(crate) use start_rules::{lost_restart, names_other_restart};
 pub(crate) use update::{drop_prepared, is_paused_by_failure};
 
 use self::next_spec::NextSpec;
-use crate::state::volumes;
 use crate::state::{Scratch, State, references};
+use crate::state::{migrations, volumes};
 
 /// The tasks of one slot of a service, oldest first.
 pub(crate) type SlotTasks = Vec<Arc<Task>>;
@@ -248,7 +248,10 @@ fn close_node_slots(scratch: &mut Scratch, service: &Service, wanted: &[SlotKey]
             continue;
         }
         for task in &tasks {
-            if task.desired.is_live() && !node::keeps(scratch, task) {
+            if task.desired.is_live()
+                && !node::keeps(scratch, task)
+                && !migrations::is_running_attempt(scratch, task)
+            {
                 scratch.edit_task(task.id, |t| t.desired = DesiredState::Shutdown);
             }
         }
@@ -416,6 +419,7 @@ pub(crate) fn make_task(
     let must_pass_check = spec.life() == Life::Compose
         && spec_version == service.spec_version
         && update::replaces_healthy(scratch, service, slot);
+    let was_awaited = migrations::is_awaited(scratch, &service.spec.name);
     // Two containers that run side by side cannot share files.
     let source = kept_files::source(scratch, service, slot, &spec, spec_version)
         .filter(|old| desired == DesiredState::Ready || !may_have_process(scratch, old));
@@ -440,6 +444,7 @@ pub(crate) fn make_task(
         status: TaskStatus::new(now),
         iteration,
         must_pass_check,
+        was_awaited,
         files_from: source.map(|old| old.id),
         ..Task::default()
     })));

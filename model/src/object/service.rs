@@ -42,6 +42,8 @@ pub struct Service {
     pub failed_versions: Vec<u64>,
     /// Number of a restored spec of a job that must not run again. The next plan records its earlier result.
     pub restored_version: Option<u64>,
+    /// Whether a prune has left this job only for its running attempts. It begins no further one until a deploy has it again.
+    pub is_dropped: bool,
     /// The history has no revision below this number. The leader names it, because sizes differ between releases. 0: the leader
     /// has named none.
     pub oldest_revision: u64,
@@ -177,6 +179,7 @@ impl Service {
             history: Vec::new(),
             failed_versions: Vec::new(),
             restored_version: None,
+            is_dropped: false,
             oldest_revision: 0,
             update: None,
             job: None,

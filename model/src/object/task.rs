@@ -84,6 +84,8 @@ pub struct Task {
     pub is_surplus: bool,
     /// Whether the task replaces one whose health check has passed. Then a check without its program is a failure.
     pub must_pass_check: bool,
+    /// Whether another service awaited its completion when the task was made. It then stays the attempt of a job, whatever that service gets.
+    pub was_awaited: bool,
     /// Whether the files of the container stay after its stop, for the next task of the slot.
     pub keeps_files: bool,
     /// The task whose files this one takes over, with its host name.
@@ -142,6 +144,7 @@ impl Default for Task {
             was_lost: false,
             is_surplus: false,
             must_pass_check: false,
+            was_awaited: false,
             keeps_files: false,
             files_from: None,
             stop_grace: None,

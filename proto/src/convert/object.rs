@@ -39,7 +39,7 @@ checked_messages! {
     s: m::Service, w::Service {
         id, meta, owner, spec, spec_version, previous_spec, previous_version, repeated_version, history, update, scaled, job,
         is_asleep, is_stopped, restart_version, stop_timeout, is_health_rule_known, unbudgeted_version, has_added_replicas, shared_ports,
-        opened_ports, oldest_revision, failed_versions, restored_version, named_copies, route_handovers, earlier_authorities, login_moves;
+        opened_ports, oldest_revision, failed_versions, restored_version, is_dropped, named_copies, route_handovers, earlier_authorities, login_moves;
         origin: made, started_at: started_at_ms
     }
     write {
@@ -71,7 +71,7 @@ checked_messages! {
 
     t: m::Task, w::Task {
         id, meta, service, service_name, service_labels, slot, spec, spec_version, node, desired, status, addresses,
-        host_ports, fence, iteration, granted, volumes, moving, loss, was_lost, is_surplus, must_pass_check, keeps_files, files_from, is_watched;
+        host_ports, fence, iteration, granted, volumes, moving, loss, was_lost, is_surplus, must_pass_check, was_awaited, keeps_files, files_from, is_watched;
         run_at: run_at_ms, running_at: running_at_ms, unready_at: unready_at_ms, crashed_at: crashed_at_ms, ended_at: ended_at_ms,
         stop_grace: stop_grace_ns, missing_since: missing_since_ms, stop_ordered_at: stop_ordered_at_ms,
         watch_asked_at: watch_asked_at_ms

@@ -736,7 +736,12 @@ fn a_site_without_a_task_is_down_unless_it_was_scaled_down() {
 
 #[test]
 fn a_worker_with_a_health_check_is_down_after_an_exit_with_0() {
-    for (test, is_down) in [(Some("CMD"), true), (Some("NONE"), false), (None, false)] {
+    for (test, has_passed, is_down) in [
+        (Some("CMD"), true, true),
+        (Some("CMD"), false, false),
+        (Some("NONE"), true, false),
+        (None, true, false),
+    ] {
         let mut watch = Watch::new();
         watch.service(1, "shop", |_| ());
         let mut service = Service::clone(watch.state.service(ServiceId(1)).unwrap());
@@ -746,9 +751,13 @@ fn a_worker_with_a_health_check_is_down_after_an_exit_with_0() {
                 ..Default::default()
             });
         watch.put(Object::Service(service.into()));
+        let now = watch.observed.now;
         watch.task(1, Complete, |t| {
             Arc::make_mut(&mut t.spec).restart.condition = RestartCondition::OnFailure
         });
+        let mut task = model::object::Task::clone(watch.state.tasks().next().unwrap());
+        task.running_at = has_passed.then_some(now);
+        watch.put(Object::Task(task.into()));
         assert_eq!(
             watch.after(5),
             Vec::from_iter(is_down.then_some(K::ServiceDown)),

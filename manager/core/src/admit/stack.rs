@@ -384,7 +384,13 @@ impl<'a> StackUpdate<'a> {
         let mut services = stack.services;
         let sent = Vec::from_iter(services.iter().map(|spec| spec.name.clone()));
         let starts = stack.starts.unwrap_or_default();
-        let others = self.other_services(&namespace, &services, &starts.kept, &goes);
+        // Without a prune or a commit, a dropped object of manifests may be one that `down` names.
+        let spares_jobs = prune
+            || stack
+                .source
+                .as_ref()
+                .is_some_and(|source| source.commit().is_some());
+        let others = self.other_services(&namespace, &services, &starts.kept, (&goes, spares_jobs));
         super::moved_names::prepare(&mut self.scratch, &namespace, &services, &starts.kept)?;
         services.extend(others);
         let given: BTreeSet<String> = services.iter().map(|spec| spec.name.clone()).collect();
@@ -665,6 +671,9 @@ impl<'a> StackUpdate<'a> {
                     is_replaced = true;
                 }
             }
+            if before.as_ref().is_some_and(|s| s.is_dropped) {
+                self.scratch.edit_service(id, |s| s.is_dropped = false);
+            }
             spec.task.force_update = forced.wrapping_add(u64::from(is_replaced));
             service::change(&mut self.scratch, id, spec, now, &mut self.warnings)?;
             let same = (self.scratch.service(id)).filter(|is| {
@@ -716,12 +725,13 @@ impl<'a> StackUpdate<'a> {
 
     /// Handles the services that are neither `given` nor `kept`. Those of the stack are removed if `goes` says so, and otherwise get
     /// the new content of its secrets and configs: returns their new specs. Services outside the stack keep their versions.
+    /// With `spares_jobs`, a job at work is only marked as dropped.
     fn other_services(
         &mut self,
         namespace: &str,
         given: &[ServiceSpec],
         kept: &[String],
-        goes: &dyn Fn(&str) -> bool,
+        (goes, spares_jobs): (&dyn Fn(&str) -> bool, bool),
     ) -> Vec<ServiceSpec> {
         let state = self.state;
         let replaced: BTreeSet<Key> = (self.changes.iter())
@@ -757,11 +767,13 @@ impl<'a> StackUpdate<'a> {
                     self.remove(&Object::Service(service.clone()));
                 }
             } else if prune
-                && state.release(namespace).is_none()
+                && spares_jobs
+                && !state.is_hook(service)
                 && running_attempts(state, service).next().is_some()
             {
+                self.scratch.edit_service(service.id, |s| s.is_dropped = true);
                 self.warnings.push(format!(
-                    "job {0} is no longer part of stack {namespace}, but stays, because an attempt still runs: after its end, run `rswarm service rm {0}`",
+                    "job {0} is no longer part of stack {namespace}, but stays until its attempt has ended, and begins no other: then run `rswarm service rm {0}`",
                     service.spec.name
                 ));
             } else if prune {

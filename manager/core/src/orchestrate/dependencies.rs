@@ -19,7 +19,9 @@ use model::task_state::{DesiredState, TaskState};
 use super::kept_files::{self, has_same_container, only_restarts};
 use super::restart::{Restart, ended_by_itself, restart_after};
 use super::{begun, by_slot, node};
-use crate::state::migrations::{self, has_outdated_attempt, is_repeated_by_rollback, served_job, wait_for_attempt};
+use crate::state::migrations::{
+    self, has_outdated_attempt, is_repeated_by_rollback, served_job, wait_for_attempt,
+};
 use crate::state::{Kind, Scratch, State};
 
 /// Whether a task with this spec must wait for a dependency: no other task of its service runs, and a dependency is not
@@ -41,15 +43,23 @@ pub(super) fn task_is_blocked(scratch: &mut Scratch, id: ServiceId, spec: &TaskS
     is_blocked(scratch, why)
 }
 
-/// Why a job begins no attempt, even beside its other tasks: an outdated attempt still runs, or the job is awaited and a dependency
-/// has an active rollout, which further attempts would hold for ever.
+/// Why a job begins no attempt, even beside its other tasks: it is dropped, an outdated attempt still runs, or the job is awaited and
+/// a dependency has an active rollout, which further attempts would hold for ever.
 fn next_attempt_waits(state: &State, id: ServiceId, spec: &TaskSpec) -> Option<String> {
-    let job = state.service(id).filter(|s| migrations::is_job(state, s))?;
+    let job = state.service(id)?;
+    let name = &job.spec.name;
+    if job.is_dropped {
+        return Some(format!(
+            "its stack no longer has this job: deploy it again, or run `rswarm service rm {name}`"
+        ));
+    }
     if has_outdated_attempt(state, job) {
         return Some(wait_for_attempt(state, job));
     }
-    let why = check_not_changing(state, spec, is_rolling).err();
-    why.filter(|_| migrations::is_awaited(state, &job.spec.name))
+    if !migrations::is_awaited(state, name) {
+        return None;
+    }
+    check_not_changing(state, spec, is_rolling).err()
 }
 
 /// Why the active rollout of a service changes no further slot: it waits for an attempt of its own, or of a job that needs it.
@@ -254,7 +264,10 @@ fn is_blocked(scratch: &mut Scratch, why: Result<Vec<Key>, String>) -> bool {
 pub fn task_waits(state: &State, task: &Task) -> Option<String> {
     if task.is_live() && task.is_ready() {
         let service = state.service(task.service).filter(|s| !s.is_current(task))?;
-        return rollout_waits_for_attempt(state, service).map(|why| format!("its successor {why}"));
+        let is_outdated = service.job.is_none() && migrations::is_running_attempt(state, task);
+        let own = is_outdated.then(|| wait_for_attempt(state, service));
+        let why = own.or_else(|| rollout_waits_for_attempt(state, service))?;
+        return Some(format!("its successor {why}"));
     }
     if task.desired != DesiredState::Ready || !task.is_live() {
         return None;

@@ -2,8 +2,8 @@
 //! records how each run ends.
 //!
 //! A slot of a run gets one task after another until one of them completes. A task at work goes on while its run is active, so
-//! a command that must stop it ends the run. All information comes from the tasks and
-//! the service, so a new leader continues where the old one stopped.
+//! a command that must stop it ends the run. All information comes from the tasks and the service, so a new leader
+//! continues where the old one stopped.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -69,7 +69,8 @@ impl<'a> NextSpec<'a> {
     ) -> Option<(Arc<TaskSpec>, u64)> {
         let service = self.service;
         let present = |scratch: &mut Scratch| Some((scratch.parts_of(&service.spec).0, service.spec_version));
-        if is_job_in_rollout(scratch, service) {
+        let follows_attempt = service.is_between_specs() && last.is_some_and(|t| t.was_awaited);
+        if follows_attempt || is_job_in_rollout(scratch, service) {
             // An earlier spec gets no further attempt. After its last one, the rollout makes the next task.
             return present(scratch)
                 .filter(|_| last.is_none_or(|t| service.is_current(t) || !ended_by_itself(t)));

@@ -196,11 +196,13 @@ impl SlotSurvey {
         }
         let is_global = service.spec.mode == ServiceMode::Global;
         let is_site = !(service.endpoint.ports.is_empty() && service.spec.effective_routes().is_empty());
-        let has_check =
-            (service.spec.task.container.healthcheck.as_ref()).is_some_and(|check| !check.is_none());
+        // A task runs only once its check has passed. A one-time service may have inherited a check that it never passes.
+        let was_healthy = (service.spec.task.container.healthcheck.as_ref())
+            .is_some_and(|check| !check.is_none())
+            && tasks.iter().any(|t| t.is_done() && t.running_at.is_some());
         let must_last = (is_global || self.wanted > 0)
             && !service.spec.mode.is_job()
-            && (is_site || (has_check && !is_awaited(state, &service.spec.name)));
+            && (is_site || (was_healthy && !is_awaited(state, &service.spec.name)));
         // The count of a global service leaves out the slots whose tasks are lost or have failed for good.
         self.wanted = if service.spec.mode.is_global() {
             self.ready + lacking

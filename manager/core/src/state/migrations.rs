@@ -40,7 +40,10 @@ pub(crate) fn is_job(state: &State, service: &Service) -> bool {
 
 /// Whether a task is a running attempt of a job. No deploy, rollback, drain or scaling stops it, except a scaling to 0.
 pub(crate) fn is_running_attempt(state: &State, task: &Task) -> bool {
-    task.is_at_work() && state.service(task.service).is_some_and(|s| is_job(state, s))
+    task.is_at_work()
+        && state
+            .service(task.service)
+            .is_some_and(|s| task.was_awaited || is_job(state, s))
 }
 
 /// The tasks of a service that are [running attempts](is_running_attempt).
@@ -48,13 +51,14 @@ pub(crate) fn running_attempts<'a>(
     state: &'a State,
     service: &Service,
 ) -> impl Iterator<Item = &'a Arc<Task>> {
-    let tasks = is_job(state, service).then(|| state.tasks_of_service(service.id));
-    tasks.into_iter().flatten().filter(|t| t.is_at_work())
+    let is_job = is_job(state, service);
+    let tasks = state.tasks_of_service(service.id);
+    tasks.filter(move |t| t.is_at_work() && (is_job || t.was_awaited))
 }
 
-/// Whether a job without a job mode gets a new spec, as other services do, by a rollout that is active now.
+/// Whether a job without a job mode gets a new spec, as other services do, by a rollout that is incomplete.
 pub(crate) fn is_job_in_rollout(state: &State, service: &Service) -> bool {
-    service.update.as_ref().is_some_and(|u| u.state.is_active()) && is_job(state, service)
+    service.is_between_specs() && is_job(state, service)
 }
 
 /// Whether an attempt from before the last change of a job still runs, so that the present spec must wait.
@@ -65,7 +69,13 @@ pub(crate) fn has_outdated_attempt(state: &State, service: &Service) -> bool {
             let earlier = job.superseded(&service.spec);
             !earlier.is_empty() && attempts.any(|t| earlier.contains(&t.iteration))
         }
-        None => is_job_in_rollout(state, service) && attempts.any(|t| !service.is_current(t)),
+        // A way back restores a job without a rollout.
+        None => {
+            let may_have_one = service.is_between_specs() || is_job(state, service);
+            may_have_one
+                && service.spec.task.restart.condition != RestartCondition::Any
+                && attempts.any(|t| !service.is_current(t))
+        }
     }
 }
 
@@ -73,17 +83,18 @@ pub(crate) fn has_outdated_attempt(state: &State, service: &Service) -> bool {
 /// fetches its image counts too, because nothing else would keep it from starting.
 pub(crate) fn served_job<'a>(state: &'a State, service: &Service) -> Option<&'a Service> {
     let name = &service.spec.name;
-    let needs_it = |t: &Arc<Task>| {
+    let needs_it = |t: &Task| {
         t.fills_slot()
             && t.desired == DesiredState::Running
             && t.node.is_some()
             && t.spec.depends_on.iter().any(|on| on.service == *name)
     };
     let job = dependents(state, name).into_iter().find(|job| {
+        let is_awaited = is_awaited(state, &job.spec.name);
+        let mut tasks = state.tasks_of_service(job.id);
         stack_of_service(job) == stack_of_service(service)
-            && is_awaited(state, &job.spec.name)
-            && is_job(state, job)
-            && state.tasks_of_service(job.id).any(needs_it)
+            && job.spec.task.restart.condition != RestartCondition::Any
+            && tasks.any(|t| (is_awaited || t.was_awaited) && needs_it(t))
     })?;
     let mut own = state.tasks_of_service(service.id);
     own.any(|t| t.is_live() && t.is_ready() && !service.is_current(t))

@@ -7,7 +7,6 @@ use model::spec::ImageRef;
 use super::{SETTINGS_MAX, branches, current, has_same_options, put, rights_of, service_named, tries_again};
 use crate::admit::{self, Admitted, Refusal, RefusalKind};
 use crate::images::architectures::only_architecture;
-use crate::state::migrations::running_attempts;
 use crate::state::{Kind, State, stack_of_service};
 use crate::txn::Action;
 
@@ -100,14 +99,16 @@ fn removes(action: &Action, service: &Service) -> bool {
 /// # Errors
 /// [`Refusal`] if they remove all services. Files without services are more likely the fault of a generator or a merge than a wish.
 pub fn check_services_remain(state: &State, seen: &Follow, actions: &[Action]) -> Result<(), Refusal> {
-    // A prune leaves a job at work in any case.
-    let is_idle = |service: &&Service| running_attempts(state, service).next().is_none();
-    let mut old = services_of(state, seen).filter(is_idle).peekable();
+    let stays = |action: &Action| matches!(action, Action::Put(Object::Service(new)) if !new.is_dropped);
+    let is_dropped = |action: &Action, old: &Service| matches!(action, Action::Put(Object::Service(new)) if new.id == old.id && new.is_dropped);
+    let mut old = services_of(state, seen).filter(|s| !s.is_dropped).peekable();
     if old.peek().is_some()
-        && old.all(|service| actions.iter().any(|action| removes(action, service)))
-        && !actions
-            .iter()
-            .any(|action| matches!(action, Action::Put(Object::Service(_))))
+        && old.all(|service| {
+            actions
+                .iter()
+                .any(|a| removes(a, service) || is_dropped(a, service))
+        })
+        && !actions.iter().any(stays)
     {
         return Err(Refusal::invalid(format!(
             "the files have no service, so --prune would remove all: if you want that, run `rswarm stack rm {}`",
