@@ -113,8 +113,8 @@ mod orchestrate {
     mod node_wait_tests;
     mod readiness_tests;
     pub(crate) mod restart_tests;
-    mod serving_tests;
     mod scale_down_tests;
+    mod serving_tests;
     mod slot_rules_tests;
     mod stop_budget_tests;
     pub(crate) mod tests;

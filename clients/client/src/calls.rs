@@ -193,7 +193,10 @@ pub const OUTAGE_MAX: std::time::Duration = std::time::Duration::from_secs(600);
 /// Whether a call may succeed later: the leader changes or is overloaded, or the daemon restarts.
 pub fn may_pass(status: &Status) -> bool {
     std::error::Error::source(status).is_some()
-        || matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded | Code::ResourceExhausted | Code::Cancelled)
+        || matches!(
+            status.code(),
+            Code::Unavailable | Code::DeadlineExceeded | Code::ResourceExhausted | Code::Cancelled
+        )
 }
 
 /// Whether an error is an answer: there is no such thing, or none for this node or user.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use manager_core::admit::{self, Steer};
 use manager_core::orchestrate::shortfall;
 use manager_core::txn::{Action, Txn};
-use model::object::{Availability, SlotKey, UpdateState};
+use model::object::{Availability, NodeState, SlotKey, UpdateState};
 use model::spec::{RestartCondition, ServiceMode, ServiceSpec, SlotOrder};
 
 use crate::orchestrate::tests::{Sim, image, spec};
@@ -165,6 +165,30 @@ fn a_removed_task_outlasts_a_failed_update_and_counts_as_no_replica() {
         assert_eq!(live_slots(&sim), [1], "{way_out:?}");
         assert_eq!(sim.fewest, usize::from(way_out == Steer::Abort), "{way_out:?}");
     }
+}
+
+#[test]
+fn a_removed_task_outlasts_a_version_that_crashes_during_its_watch() {
+    let mut sim = with(1, spec("a", 3), PLAIN);
+    update_to_one(&mut sim, "brief");
+    sim.run(60);
+    assert_eq!(sim.rollout(), Some(UpdateState::Paused));
+    assert_eq!((live_slots(&sim), sim.fewest), (vec![1, 2], 1));
+}
+
+#[test]
+fn a_removed_task_serves_while_the_node_of_the_remaining_one_is_silent() {
+    let mut sim = with(3, spec("a", 3), PLAIN);
+    let tasks = sim.running();
+    let first = tasks.iter().find(|t| t.slot == SlotKey::Replica(1));
+    let node = first.and_then(|t| t.node).unwrap();
+    sim.node_seen(node.0, NodeState::Disconnected);
+    sim.scale(1);
+    sim.run(5);
+    assert_eq!(live_slots(&sim), [1, 2]);
+    sim.node_seen(node.0, NodeState::Ready);
+    sim.run(1);
+    assert_eq!(live_slots(&sim), [1]);
 }
 
 #[test]

@@ -151,11 +151,15 @@ fn of_parts(state: &State, parts: &[&Part<'_>]) -> Outcome {
     let live = || parts.iter().filter(|part| !part.is_replaced);
     let worst = live().map(|part| part.result).max();
     let has_failed = matches!(worst, Some(ServiceResult::Failed(_)));
-    let works = live().any(|part| part.result == ServiceResult::Works && !(has_failed && is_job(state, part.view.service)));
+    let works = live()
+        .any(|part| part.result == ServiceResult::Works && !(has_failed && is_job(state, part.view.service)));
     if works || worst == Some(ServiceResult::Waits) {
         return Outcome::Running;
     }
-    let ended = parts.iter().map(|part| part.outcome()).filter(|own| *own != Outcome::Running);
+    let ended = parts
+        .iter()
+        .map(|part| part.outcome())
+        .filter(|own| *own != Outcome::Running);
     ended.max().unwrap_or(Outcome::Succeeded)
 }
 

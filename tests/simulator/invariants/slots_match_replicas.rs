@@ -30,7 +30,15 @@ pub(super) fn check(state: &State) -> Result<(), String> {
                 .any(|t| t.desired == DesiredState::Remove && !t.status.state.is_terminal());
         // The last task that serves stays until a remaining slot is ready.
         let listens = |t: &Task| Listening::of(t).is_none_or(|ports| !ports.declared.is_empty());
-        let serves = |t: &Task| !t.is_surplus && t.fills_slot() && t.is_ready() && listens(t);
+        let is_in_doubt = |t: &Task| {
+            let node = t.node.and_then(|id| state.node(id));
+            (service.is_between_specs() && t.spec_version == service.spec_version)
+                || t.was_lost
+                || t.has_broken_disk()
+                || node.is_some_and(|node| node.status.is_silent())
+        };
+        let serves =
+            |t: &Task| !t.is_surplus && t.fills_slot() && t.is_ready() && listens(t) && !is_in_doubt(t);
         // Old tasks that the rollout replaces in one group cannot take over.
         let config = service
             .spec

@@ -74,7 +74,8 @@ async fn print_last_lines(client: &Client, output: &ProgressOutput, task: &str) 
         return;
     }
     // The managers may have removed the task meanwhile. The failure itself has been shown.
-    let Ok(Ok(Object::Task(task))) = tokio::time::timeout(LOG_LIMIT, client.get(Kind::Task, task)).await else {
+    let Ok(Ok(Object::Task(task))) = tokio::time::timeout(LOG_LIMIT, client.get(Kind::Task, task)).await
+    else {
         return;
     };
     let mut subject = task.service_name.clone();

@@ -110,7 +110,8 @@ fn of_view(state: &State, view: &ServiceView<'_>, patient_until: Timestamp, now:
 /// Whether the planner holds the rollout or a task of a service back, for a dependency or a running attempt.
 fn is_held(state: &State, service: &Service) -> bool {
     let mut tasks = state.tasks_of_service(service.id);
-    dependencies::rollout_waits(state, service).is_some() || tasks.any(|task| dependencies::task_waits(state, task).is_some())
+    dependencies::rollout_waits(state, service).is_some()
+        || tasks.any(|task| dependencies::task_waits(state, task).is_some())
 }
 
 /// The required dependencies for which a service waits.
@@ -223,7 +224,8 @@ fn of_busy(
         return ServiceResult::Failed("its rollout has ended with failures");
     }
     let live = || view.current().filter(|t| t.is_live());
-    let is_prepared = |t: &Task| t.desired == DesiredState::Ready && t.missing_since.is_none() && !t.lacks_node();
+    let is_prepared =
+        |t: &Task| t.desired == DesiredState::Ready && t.missing_since.is_none() && !t.lacks_node();
     let waits = !service.spec.task.depends_on.is_empty() && live().all(is_prepared);
     let deadline = service.spec.update.progress_deadline;
     // A rollout has its own deadlines, and a job or a first start may be working on data.

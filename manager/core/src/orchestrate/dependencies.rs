@@ -19,7 +19,9 @@ use model::task_state::{DesiredState, TaskState};
 use super::kept_files::{self, has_same_container, only_restarts};
 use super::restart::{Restart, ended_by_itself, restart_after};
 use super::{begun, by_slot, node};
-use crate::state::migrations::{self, has_outdated_attempt, is_repeated_by_rollback, served_job, wait_for_attempt};
+use crate::state::migrations::{
+    self, has_outdated_attempt, is_repeated_by_rollback, served_job, wait_for_attempt,
+};
 use crate::state::{Kind, Scratch, State};
 
 /// Whether a task with this spec must wait for a dependency: no other task of its service runs, and a dependency is not

@@ -24,8 +24,9 @@ struct Usefulness {
 }
 
 impl Usefulness {
-    fn of(state: &State, service: &Service, tasks: &SlotTasks, now: Timestamp) -> Self {
-        let is_outdated = |t: &Task| !service.is_current(t) && recreate::stops_all(state, service);
+    /// `stops_all` is [`recreate::stops_all`], which may read all tasks.
+    fn of(state: &State, service: &Service, tasks: &SlotTasks, stops_all: bool, now: Timestamp) -> Self {
+        let is_outdated = |t: &Task| stops_all && !service.is_current(t);
         // All writers of a volume stop together for its move, so none of them can cover for another.
         let moves = |t: &Task| {
             service.spec.leaves_first(&t.spec)
@@ -41,7 +42,8 @@ impl Usefulness {
     }
 }
 
-/// Ends the tasks of the surplus slots, and deletes their history. Returns false while an ordered slot waits for the end of a higher one.
+/// Ends the tasks of the surplus slots, and deletes their history. Returns false while some are left: an ordered slot waits for
+/// the end of a higher one, or the plan is full.
 pub(super) fn drive(scratch: &mut Scratch, service: &Service, now: Timestamp, wake: &mut Wake) -> bool {
     if service.spec.mode.replicas().is_none() {
         return true;
@@ -97,7 +99,9 @@ fn remaining(
     };
     let mut ranked = Vec::from_iter(present);
     if present.len() > service.spec.mode.replicas().unwrap_or(0) as usize && !has_identity() {
-        ranked.sort_by_cached_key(|(_, tasks)| Reverse(Usefulness::of(state, service, tasks, now)));
+        let stops_all = recreate::stops_all(state, service);
+        ranked
+            .sort_by_cached_key(|(_, tasks)| Reverse(Usefulness::of(state, service, tasks, stops_all, now)));
     }
     slots::wanted(service, ranked)
 }
@@ -113,7 +117,8 @@ fn stand_in(
     let is_fit =
         |t: &Arc<Task>| budget.serves(state, t) || (t.is_surplus && t.fills_slot() && t.is_running());
     let (slot, _) = (surplus.iter())
-        .find(|(_, tasks)| tasks.iter().any(is_fit) && !members::is_member(state, service, tasks))?;
+        .filter(|(_, tasks)| tasks.iter().any(is_fit) && !members::is_member(state, service, tasks))
+        .min_by_key(|(_, tasks)| tasks.iter().any(|t| is_in_doubt(state, &budget, t)))?;
     Some(*slot)
 }
 
@@ -126,9 +131,13 @@ fn needs_stand_in(
     wake: &mut Wake,
 ) -> bool {
     const ANY_SLOTS: u64 = u32::MAX as u64;
+    let (budget, stops_all) = (
+        StopBudget::for_move(service, now),
+        recreate::stops_all(state, service),
+    );
     let takes_over = |tasks: &SlotTasks| {
-        let own = Usefulness::of(state, service, tasks, now);
-        own.stays && own.serves
+        let own = Usefulness::of(state, service, tasks, stops_all, now);
+        own.stays && own.serves && !tasks.iter().any(|t| is_in_doubt(state, &budget, t))
     };
     let may_need_room = |t: &Arc<Task>| t.fills_slot() && t.lacks_node();
     if kept.is_empty()
@@ -142,17 +151,27 @@ fn needs_stand_in(
     {
         return false;
     }
+    for task in kept.iter().flatten() {
+        wake.at_some(budget.doubted_until(state, task));
+    }
     // A rollout has a deadline of its own. If it fails, the surplus task is all that serves.
     if service.is_between_specs() {
         return !service.ignores_budget();
     }
     let deadline = service.spec.update.progress_deadline;
     let awaited = kept.iter().filter(|tasks| !cannot_start(service, tasks));
-    let end = awaited
-        .map(|tasks| missing_since(tasks).unwrap_or(now) + deadline)
-        .max();
+    let since = |tasks: &SlotTasks| {
+        let unheard = tasks.iter().find_map(|t| budget.unheard_since(state, t));
+        unheard.or(missing_since(tasks)).unwrap_or(now)
+    };
+    let end = awaited.map(|tasks| since(tasks) + deadline).max();
     wake.at_some(end.filter(|at| *at > now));
     end.is_some_and(|at| at > now || deadline.is_zero())
+}
+
+/// Whether a ready task may be about to fail, or may have failed unnoticed.
+fn is_in_doubt(state: &State, budget: &StopBudget<'_>, task: &Task) -> bool {
+    budget.doubted_until(state, task).is_some() || budget.unheard_since(state, task).is_some()
 }
 
 fn mark(scratch: &mut Scratch, tasks: &SlotTasks, is_surplus: bool) {
@@ -169,7 +188,9 @@ pub(super) fn reason(state: &State, service: &Service) -> Option<String> {
     let way_out = if service.is_between_specs() {
         format!("run `rswarm service resume --ignore-budget {name}`")
     } else {
-        format!("run `rswarm service scale {name}=0`, and scale up again")
+        format!(
+            "wait for progress_deadline, at which {task} stops anyway, or run `rswarm service scale {name}=0` and scale up again"
+        )
     };
     Some(format!(
         "{task} is scaled away, but serves until a remaining replica takes over: wait for that replica, or repair it; if it cannot get ready beside {task}, {way_out}"

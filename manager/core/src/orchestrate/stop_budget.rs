@@ -11,8 +11,9 @@ use model::spec::UpdateConfig;
 use model::task_state::TaskState;
 
 use super::begun::of_rollout;
+use super::node_wait::PATIENCE;
 use super::restart::{Restart, ended_by_itself, ran_well, restart_after};
-use super::rollout_failures::watched_since;
+use super::watch::{self, watched_since};
 use super::{by_slot, port_wait, wanted_slots};
 use crate::state::{State, members, volumes};
 
@@ -166,7 +167,7 @@ impl<'a> StopBudget<'a> {
     }
 
     /// The end of a short time in which a ready task does not count yet: it has to listen or to pass its watch, or its host has just returned.
-    fn doubted_until(&self, state: &State, task: &Task) -> Option<Timestamp> {
+    pub(super) fn doubted_until(&self, state: &State, task: &Task) -> Option<Timestamp> {
         let node = task
             .node
             .filter(|_| task.was_lost && self.serves(state, task))
@@ -183,9 +184,12 @@ impl<'a> StopBudget<'a> {
     fn watched_until(&self, state: &State, task: &Task) -> Option<Timestamp> {
         let (service, config) = (self.service, self.service.rollout_config());
         let is_new = !self.is_of_rollout && service.is_between_specs() && of_rollout(service, task);
-        (is_new && self.serves(state, task))
-            .then(|| watched_since(service, config, task) + config.monitor_or_default())
-            .filter(|at| *at > self.now)
+        let answer_by = watch::is_open(service, task, self.now)
+            .then(|| task.watch_asked_at.unwrap_or(self.now) + PATIENCE);
+        let end = watched_since(service, config, task) + config.monitor_or_default();
+        answer_by
+            .max(Some(end))
+            .filter(|at| *at > self.now && is_new && self.serves(state, task))
     }
 
     /// The last change of a ready task on a broken disk, or of the node of one whose daemon is silent. Its readiness proves nothing.

@@ -57,7 +57,9 @@ pub async fn wait_for_result<E: CallError>(
     loop {
         let rest = limit.saturating_sub(began.elapsed()).saturating_add(PAUSE_MAX);
         let Ok(all) = tokio::time::timeout(rest, results(client, stack)).await else {
-            let text = format!("no leader has answered in time: `rswarm stack history {stack}` shows the result later");
+            let text = format!(
+                "no leader has answered in time: `rswarm stack history {stack}` shows the result later"
+            );
             return Err(tonic::Status::unavailable(text).into());
         };
         let record = all?.into_iter().find(|record| record.revision == revision);
