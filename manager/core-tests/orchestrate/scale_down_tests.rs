@@ -257,3 +257,18 @@ fn replicas_that_an_update_adds_below_a_kept_slot_never_run_the_earlier_spec() {
     assert!(earlier.all(|t| t.slot == SlotKey::Replica(3)), "{tasks:?}");
     assert_eq!(sim.slots(), [3]);
 }
+
+#[test]
+fn an_update_that_names_volumes_by_slot_closes_a_gap_first() {
+    let mut sim = with(1, spec("fates:uua", 3), PLAIN);
+    sim.scale(1);
+    sim.run(2);
+    sim.watch();
+    sim.update(|web| {
+        image("b")(web);
+        MEMBER(web);
+    });
+    sim.run(15);
+    assert_eq!((sim.slots(), sim.images(), sim.fewest), (vec![1], vec!["b"], 1));
+    assert!(sim.state.volume("db-3").is_none());
+}

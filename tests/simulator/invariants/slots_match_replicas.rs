@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use manager_core::State;
-use model::object::{Listening, Task};
+use model::object::{Listening, SlotKey, Task};
 use model::spec::{ServiceMode, SlotOrder};
 use model::task_state::DesiredState;
 
@@ -17,8 +17,10 @@ pub(super) fn check(state: &State) -> Result<(), String> {
         };
         let live = state.tasks_of_service(service.id).filter(|t| t.is_live());
         // A surplus attempt runs to its end.
-        let is_surplus =
-            |t: &Task| t.slot > SlotKey::Replica(replicas) && crate::sim::operator::is_attempt(service, t);
+        let is_surplus = |t: &Task| {
+            (t.is_surplus || t.slot > SlotKey::Replica(replicas))
+                && crate::sim::operator::is_attempt(service, t)
+        };
         let slots: BTreeSet<_> = live
             .filter(|t| replicas == 0 || !is_surplus(t))
             .map(|t| t.slot)

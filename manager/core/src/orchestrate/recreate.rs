@@ -31,10 +31,11 @@ fn keeps_versions_apart(state: &State, service: &Service) -> bool {
 }
 
 /// Whether added slots wait, because an old task may still run. Unlike the others, they have no old task of their own to wait for.
+/// A surplus task waits for them instead.
 pub(super) fn holds_new_slots(state: &State, service: &Service) -> bool {
     let mut tasks = state.tasks_of_service(service.id);
     keeps_versions_apart(state, service)
-        && tasks.any(|t| !service.is_current(t) && may_have_process(state, t))
+        && tasks.any(|t| !service.is_current(t) && !t.is_surplus && may_have_process(state, t))
 }
 
 /// Whether all new tasks are prepared, then all old ones stop, and then the new ones start. Only a share of 100% asks for that:

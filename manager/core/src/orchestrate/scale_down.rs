@@ -5,10 +5,10 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use model::Timestamp;
 use model::object::{Service, SlotKey, Task, TaskLoss};
 use model::spec::SlotOrder;
 use model::task_state::DesiredState;
+use model::{Timestamp, template};
 
 use super::stop_budget::{StopBudget, cannot_start, missing_since};
 use super::{SlotTasks, Wake, by_slot, even_out, is_leaving, leave, recreate, slots};
@@ -61,8 +61,9 @@ pub(super) fn drive(scratch: &mut Scratch, service: &Service, now: Timestamp, wa
         mark(scratch, &surplus.remove(&slot).unwrap_or_default(), true);
     }
     if service.spec.mode.replicas() != Some(0) {
-        for attempt in migrations::running_attempts(scratch, service) {
-            surplus.remove(&attempt.slot);
+        let running = Vec::from_iter(migrations::running_attempts(scratch, service).map(|t| t.slot));
+        for slot in running {
+            mark(scratch, &surplus.remove(&slot).unwrap_or_default(), true);
         }
     }
     for (slot, tasks) in surplus.iter().rev() {
@@ -98,7 +99,12 @@ fn remaining(
         specs.any(|spec| slots::has_identity(state, service, spec))
     };
     let mut ranked = Vec::from_iter(present);
-    if present.len() > service.spec.mode.replicas().unwrap_or(0) as usize && !has_identity() {
+    let replicas = service.spec.mode.replicas().unwrap_or(0);
+    if service.is_between_specs() && slots::has_identity(state, service, &service.spec.task) {
+        // A gap must close before the numbers name volumes. After a scaling to 0 and up, slot 1 would get an empty one.
+        let is_named = |t: &Arc<Task>| t.spec.containers().any(template::uses_slot);
+        ranked.retain(|(slot, tasks)| **slot <= SlotKey::Replica(replicas) || tasks.iter().any(is_named));
+    } else if present.len() > replicas as usize && !has_identity() {
         let stops_all = recreate::stops_all(state, service);
         ranked
             .sort_by_cached_key(|(_, tasks)| Reverse(Usefulness::of(state, service, tasks, stops_all, now)));
@@ -184,6 +190,9 @@ fn mark(scratch: &mut Scratch, tasks: &SlotTasks, is_surplus: bool) {
 pub(super) fn reason(state: &State, service: &Service) -> Option<String> {
     let mut tasks = state.tasks_of_service(service.id);
     let task = tasks.find(|t| t.is_surplus && t.is_live())?.name();
+    if migrations::running_attempts(state, service).next().is_some() {
+        return None;
+    }
     let name = &service.spec.name;
     let way_out = if service.is_between_specs() {
         format!("run `rswarm service resume --ignore-budget {name}`")
