@@ -5,7 +5,7 @@ use std::time::Duration;
 use manager_core::admit::{self, Steer};
 use manager_core::orchestrate::shortfall;
 use manager_core::txn::{Action, Txn};
-use model::object::{Availability, SlotKey, UpdateState};
+use model::object::{Availability, NodeState, SlotKey, UpdateState};
 use model::spec::{RestartCondition, ServiceMode, ServiceSpec, SlotOrder};
 
 use crate::orchestrate::tests::{Sim, image, spec};
@@ -168,6 +168,30 @@ fn a_removed_task_outlasts_a_failed_update_and_counts_as_no_replica() {
 }
 
 #[test]
+fn a_removed_task_outlasts_a_version_that_crashes_during_its_watch() {
+    let mut sim = with(1, spec("a", 3), PLAIN);
+    update_to_one(&mut sim, "brief");
+    sim.run(60);
+    assert_eq!(sim.rollout(), Some(UpdateState::Paused));
+    assert_eq!((live_slots(&sim), sim.fewest), (vec![1, 2], 1));
+}
+
+#[test]
+fn a_removed_task_serves_while_the_node_of_the_remaining_one_is_silent() {
+    let mut sim = with(3, spec("a", 3), PLAIN);
+    let tasks = sim.running();
+    let first = tasks.iter().find(|t| t.slot == SlotKey::Replica(1));
+    let node = first.and_then(|t| t.node).unwrap();
+    sim.node_seen(node.0, NodeState::Disconnected);
+    sim.scale(1);
+    sim.run(5);
+    assert_eq!(live_slots(&sim), [1, 2]);
+    sim.node_seen(node.0, NodeState::Ready);
+    sim.run(1);
+    assert_eq!(live_slots(&sim), [1]);
+}
+
+#[test]
 fn a_removed_task_waits_for_a_sick_first_replica_until_the_deadline() {
     let mut sim = with(1, spec("fates:ua", 2), NAMED);
     sim.scale(1);
@@ -232,4 +256,19 @@ fn replicas_that_an_update_adds_below_a_kept_slot_never_run_the_earlier_spec() {
     let mut earlier = tasks.iter().filter(|t| !sim.web().is_current(t));
     assert!(earlier.all(|t| t.slot == SlotKey::Replica(3)), "{tasks:?}");
     assert_eq!(sim.slots(), [3]);
+}
+
+#[test]
+fn an_update_that_names_volumes_by_slot_closes_a_gap_first() {
+    let mut sim = with(1, spec("fates:uua", 3), PLAIN);
+    sim.scale(1);
+    sim.run(2);
+    sim.watch();
+    sim.update(|web| {
+        image("b")(web);
+        MEMBER(web);
+    });
+    sim.run(15);
+    assert_eq!((sim.slots(), sim.images(), sim.fewest), (vec![1], vec!["b"], 1));
+    assert!(sim.state.volume("db-3").is_none());
 }

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use manager_core::State;
-use model::object::{Listening, Task};
+use model::object::{Listening, SlotKey, Task};
 use model::spec::{ServiceMode, SlotOrder};
 use model::task_state::DesiredState;
 
@@ -17,8 +17,10 @@ pub(super) fn check(state: &State) -> Result<(), String> {
         };
         let live = state.tasks_of_service(service.id).filter(|t| t.is_live());
         // A surplus attempt runs to its end.
-        let is_surplus =
-            |t: &Task| t.slot > SlotKey::Replica(replicas) && crate::sim::operator::is_attempt(service, t);
+        let is_surplus = |t: &Task| {
+            (t.is_surplus || t.slot > SlotKey::Replica(replicas))
+                && crate::sim::operator::is_attempt(service, t)
+        };
         let slots: BTreeSet<_> = live
             .filter(|t| replicas == 0 || !is_surplus(t))
             .map(|t| t.slot)
@@ -30,7 +32,15 @@ pub(super) fn check(state: &State) -> Result<(), String> {
                 .any(|t| t.desired == DesiredState::Remove && !t.status.state.is_terminal());
         // The last task that serves stays until a remaining slot is ready.
         let listens = |t: &Task| Listening::of(t).is_none_or(|ports| !ports.declared.is_empty());
-        let serves = |t: &Task| !t.is_surplus && t.fills_slot() && t.is_ready() && listens(t);
+        let is_in_doubt = |t: &Task| {
+            let node = t.node.and_then(|id| state.node(id));
+            (service.is_between_specs() && t.spec_version == service.spec_version)
+                || t.was_lost
+                || t.has_broken_disk()
+                || node.is_some_and(|node| node.status.is_silent())
+        };
+        let serves =
+            |t: &Task| !t.is_surplus && t.fills_slot() && t.is_ready() && listens(t) && !is_in_doubt(t);
         // Old tasks that the rollout replaces in one group cannot take over.
         let config = service
             .spec

@@ -5,10 +5,10 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use model::Timestamp;
 use model::object::{Service, SlotKey, Task, TaskLoss};
 use model::spec::SlotOrder;
 use model::task_state::DesiredState;
+use model::{Timestamp, template};
 
 use super::stop_budget::{StopBudget, cannot_start, missing_since};
 use super::{SlotTasks, Wake, by_slot, even_out, is_leaving, leave, recreate, slots};
@@ -24,8 +24,9 @@ struct Usefulness {
 }
 
 impl Usefulness {
-    fn of(state: &State, service: &Service, tasks: &SlotTasks, now: Timestamp) -> Self {
-        let is_outdated = |t: &Task| !service.is_current(t) && recreate::stops_all(state, service);
+    /// `stops_all` is [`recreate::stops_all`], which may read all tasks.
+    fn of(state: &State, service: &Service, tasks: &SlotTasks, stops_all: bool, now: Timestamp) -> Self {
+        let is_outdated = |t: &Task| stops_all && !service.is_current(t);
         // All writers of a volume stop together for its move, so none of them can cover for another.
         let moves = |t: &Task| {
             service.spec.leaves_first(&t.spec)
@@ -41,7 +42,8 @@ impl Usefulness {
     }
 }
 
-/// Ends the tasks of the surplus slots, and deletes their history. Returns false while an ordered slot waits for the end of a higher one.
+/// Ends the tasks of the surplus slots, and deletes their history. Returns false while some are left: an ordered slot waits for
+/// the end of a higher one, or the plan is full.
 pub(super) fn drive(scratch: &mut Scratch, service: &Service, now: Timestamp, wake: &mut Wake) -> bool {
     if service.spec.mode.replicas().is_none() {
         return true;
@@ -59,8 +61,9 @@ pub(super) fn drive(scratch: &mut Scratch, service: &Service, now: Timestamp, wa
         mark(scratch, &surplus.remove(&slot).unwrap_or_default(), true);
     }
     if service.spec.mode.replicas() != Some(0) {
-        for attempt in migrations::running_attempts(scratch, service) {
-            surplus.remove(&attempt.slot);
+        let running = Vec::from_iter(migrations::running_attempts(scratch, service).map(|t| t.slot));
+        for slot in running {
+            mark(scratch, &surplus.remove(&slot).unwrap_or_default(), true);
         }
     }
     for (slot, tasks) in surplus.iter().rev() {
@@ -96,8 +99,15 @@ fn remaining(
         specs.any(|spec| slots::has_identity(state, service, spec))
     };
     let mut ranked = Vec::from_iter(present);
-    if present.len() > service.spec.mode.replicas().unwrap_or(0) as usize && !has_identity() {
-        ranked.sort_by_cached_key(|(_, tasks)| Reverse(Usefulness::of(state, service, tasks, now)));
+    let replicas = service.spec.mode.replicas().unwrap_or(0);
+    if service.is_between_specs() && slots::has_identity(state, service, &service.spec.task) {
+        // A gap must close before the numbers name volumes. After a scaling to 0 and up, slot 1 would get an empty one.
+        let is_named = |t: &Arc<Task>| t.spec.containers().any(template::uses_slot);
+        ranked.retain(|(slot, tasks)| **slot <= SlotKey::Replica(replicas) || tasks.iter().any(is_named));
+    } else if present.len() > replicas as usize && !has_identity() {
+        let stops_all = recreate::stops_all(state, service);
+        ranked
+            .sort_by_cached_key(|(_, tasks)| Reverse(Usefulness::of(state, service, tasks, stops_all, now)));
     }
     slots::wanted(service, ranked)
 }
@@ -113,7 +123,8 @@ fn stand_in(
     let is_fit =
         |t: &Arc<Task>| budget.serves(state, t) || (t.is_surplus && t.fills_slot() && t.is_running());
     let (slot, _) = (surplus.iter())
-        .find(|(_, tasks)| tasks.iter().any(is_fit) && !members::is_member(state, service, tasks))?;
+        .filter(|(_, tasks)| tasks.iter().any(is_fit) && !members::is_member(state, service, tasks))
+        .min_by_key(|(_, tasks)| tasks.iter().any(|t| is_in_doubt(state, &budget, t)))?;
     Some(*slot)
 }
 
@@ -126,9 +137,13 @@ fn needs_stand_in(
     wake: &mut Wake,
 ) -> bool {
     const ANY_SLOTS: u64 = u32::MAX as u64;
+    let (budget, stops_all) = (
+        StopBudget::for_move(service, now),
+        recreate::stops_all(state, service),
+    );
     let takes_over = |tasks: &SlotTasks| {
-        let own = Usefulness::of(state, service, tasks, now);
-        own.stays && own.serves
+        let own = Usefulness::of(state, service, tasks, stops_all, now);
+        own.stays && own.serves && !tasks.iter().any(|t| is_in_doubt(state, &budget, t))
     };
     let may_need_room = |t: &Arc<Task>| t.fills_slot() && t.lacks_node();
     if kept.is_empty()
@@ -142,17 +157,27 @@ fn needs_stand_in(
     {
         return false;
     }
+    for task in kept.iter().flatten() {
+        wake.at_some(budget.doubted_until(state, task));
+    }
     // A rollout has a deadline of its own. If it fails, the surplus task is all that serves.
     if service.is_between_specs() {
         return !service.ignores_budget();
     }
     let deadline = service.spec.update.progress_deadline;
     let awaited = kept.iter().filter(|tasks| !cannot_start(service, tasks));
-    let end = awaited
-        .map(|tasks| missing_since(tasks).unwrap_or(now) + deadline)
-        .max();
+    let since = |tasks: &SlotTasks| {
+        let unheard = tasks.iter().find_map(|t| budget.unheard_since(state, t));
+        unheard.or(missing_since(tasks)).unwrap_or(now)
+    };
+    let end = awaited.map(|tasks| since(tasks) + deadline).max();
     wake.at_some(end.filter(|at| *at > now));
     end.is_some_and(|at| at > now || deadline.is_zero())
+}
+
+/// Whether a ready task may be about to fail, or may have failed unnoticed.
+fn is_in_doubt(state: &State, budget: &StopBudget<'_>, task: &Task) -> bool {
+    budget.doubted_until(state, task).is_some() || budget.unheard_since(state, task).is_some()
 }
 
 fn mark(scratch: &mut Scratch, tasks: &SlotTasks, is_surplus: bool) {
@@ -165,11 +190,16 @@ fn mark(scratch: &mut Scratch, tasks: &SlotTasks, is_surplus: bool) {
 pub(super) fn reason(state: &State, service: &Service) -> Option<String> {
     let mut tasks = state.tasks_of_service(service.id);
     let task = tasks.find(|t| t.is_surplus && t.is_live())?.name();
+    if migrations::running_attempts(state, service).next().is_some() {
+        return None;
+    }
     let name = &service.spec.name;
     let way_out = if service.is_between_specs() {
         format!("run `rswarm service resume --ignore-budget {name}`")
     } else {
-        format!("run `rswarm service scale {name}=0`, and scale up again")
+        format!(
+            "wait for progress_deadline, at which {task} stops anyway, or run `rswarm service scale {name}=0` and scale up again"
+        )
     };
     Some(format!(
         "{task} is scaled away, but serves until a remaining replica takes over: wait for that replica, or repair it; if it cannot get ready beside {task}, {way_out}"
