@@ -328,3 +328,32 @@ fn the_only_task_behind_a_published_port_outlives_a_bad_successor_if_two_may_run
         );
     }
 }
+
+#[test]
+fn a_rollback_needs_no_port_of_a_version_between_two_updates() {
+    let ports = |image: &str| port_80_if(image == "b");
+    let mut sim = with(1, server(1));
+    sim.update(image("b"));
+    run_listening(&mut sim, 3, ports);
+    sim.update(image("c"));
+    run_listening(&mut sim, 3, ports);
+    steer(&mut sim, Steer::Abort);
+    run_listening(&mut sim, 80, ports);
+    assert_eq!(
+        (sim.images(), sim.rollout()),
+        (vec!["a"], Some(UpdateState::RollbackCompleted))
+    );
+}
+
+#[test]
+fn a_rollback_after_the_conversion_needs_the_ports_that_level_8_has_recorded() {
+    let mut sim = with(1, server(2));
+    sim.update(image("b"));
+    sim.run(15);
+    sim.edit_stored_services(|s| s.shared_ports = vec![80]);
+    sim.write_at(Level::PREVIOUS);
+    sim.convert_state();
+    roll_back(&mut sim, None);
+    run_listening(&mut sim, 80, |image| port_80_if(image == "b"));
+    assert_eq!(sim.images(), ["a", "b"]);
+}

@@ -96,31 +96,40 @@ pub(super) fn note_ports(scratch: &mut Scratch, service: &Service) {
     let Some(status) = service.update.as_ref().filter(|u| u.state.is_active()) else {
         return;
     };
-    let (revision, mut seen) = (service.previous_number(), BTreeSet::new());
+    let (previous, mut seen, mut found) = (service.previous_number(), BTreeSet::new(), Vec::new());
     let earlier = scratch
         .tasks_of_service(service.id)
         .filter(|t| t.fills_slot() && !service.is_current(t));
-    let open = earlier
-        .filter_map(|t| Listening::of(t))
-        .flat_map(|own| &own.declared);
-    let found = open.map(|&port| OpenedPort {
-        revision,
-        port,
-        is_shared: !seen.insert(port),
-    });
+    for task in earlier {
+        // A task outlasts the revisions that need no other tasks.
+        let is_previous =
+            (service.previous_spec.as_ref()).is_some_and(|spec| spec.task.runs_like(&task.spec));
+        let revision = if is_previous { previous } else { task.spec_version };
+        for &port in Listening::of(task).into_iter().flat_map(|own| &own.declared) {
+            let is_shared = !seen.insert((revision, port));
+            found.push(OpenedPort {
+                revision,
+                port,
+                is_shared,
+            });
+        }
+    }
     let known = (service.opened_ports.iter()).filter(|own| service.revision(own.revision).is_some());
-    let mut opened = Vec::from_iter(BTreeSet::from_iter(found.chain(known.copied())));
+    let mut opened = Vec::from_iter(BTreeSet::from_iter(found.into_iter().chain(known.copied())));
     opened.drain(..opened.len().saturating_sub(OPENED_MAX));
-    let is_needed = |own: &&OpenedPort| {
-        let is_model = if status.state == UpdateState::RollbackStarted {
-            (service.revision(own.revision)).is_some_and(|spec| spec.task.runs_like(&service.spec.task))
-        } else {
-            own.revision == revision
-        };
-        is_model && (own.is_shared || service.spec.mode.replicas() == Some(1))
+    let is_rollback = status.state == UpdateState::RollbackStarted;
+    let model = if is_rollback {
+        Some(&service.spec)
+    } else {
+        service.previous_spec.as_ref()
     };
-    let needed = opened.iter().filter(is_needed).map(|own| own.port);
-    let needed = BTreeSet::from_iter(needed.chain(service.shared_ports.iter().copied()));
+    let is_needed = |own: &&OpenedPort| {
+        let specs = service.revision(own.revision).zip(model);
+        let is_model = specs.is_some_and(|(spec, model)| spec.task.runs_like(&model.task));
+        (is_model || (!is_rollback && own.revision > previous))
+            && (own.is_shared || service.spec.mode.replicas() == Some(1))
+    };
+    let needed = BTreeSet::from_iter(opened.iter().filter(is_needed).map(|own| own.port));
     let needed = Vec::from_iter(needed.into_iter().take(Listening::PORTS_MAX));
     if (&opened, &needed) != (&service.opened_ports, &service.shared_ports) {
         scratch.edit_service(service.id, |s| {

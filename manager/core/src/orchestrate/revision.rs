@@ -30,7 +30,6 @@ pub(crate) fn begin(scratch: &mut Scratch, id: ServiceId, spec: ServiceSpec, now
             Some(UpdateState::Updating | UpdateState::Paused | UpdateState::Canary)
         );
         let stays = forward && s.previous_spec.is_some();
-        forget_shared_ports(s);
         supersede(s, spec, made("update", now), !stays);
         s.has_added_replicas = adds_replicas;
         s.update = Some(UpdateStatus::begun(
@@ -62,7 +61,6 @@ pub(crate) fn replace(scratch: &mut Scratch, id: ServiceId, spec: ServiceSpec, n
     note_failure(scratch, id, now);
     scratch.edit_service(id, |s| {
         let is_asleep = s.is_asleep && s.spec.mode == spec.mode && s.spec.autoscale == spec.autoscale;
-        forget_shared_ports(s);
         supersede(s, spec, made("update", now), true);
         (s.update, s.is_asleep) = (None, is_asleep);
     });
@@ -79,13 +77,6 @@ fn note_failure(scratch: &mut Scratch, id: ServiceId, now: Timestamp) {
                 .retain(|old| s.spec_version - old < REVISIONS_MAX as u64);
             s.failed_versions.push(s.spec_version);
         });
-    }
-}
-
-/// A change inherits the needed ports only from an incomplete rollout. Level 8 has also kept them for the rollback of a completed one.
-fn forget_shared_ports(s: &mut Service) {
-    if !s.is_between_specs() {
-        s.shared_ports.clear();
     }
 }
 
@@ -210,9 +201,6 @@ pub fn roll_back(
     }
     note_failure(scratch, id, now);
     scratch.edit_service(id, |s| {
-        if number != s.previous_number() {
-            forget_shared_ports(s);
-        }
         supersede(s, spec, made(&format!("{cause} to {number}"), now), true);
         s.update = Some(UpdateStatus::begun(UpdateState::RollbackStarted, now, message));
     });

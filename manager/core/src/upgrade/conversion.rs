@@ -9,7 +9,7 @@ mod volumes;
 
 use std::sync::Arc;
 
-use model::object::{Cluster, Object};
+use model::object::{Cluster, Object, OpenedPort, UpdateState};
 use model::{Level, Timestamp};
 
 use crate::state::{Scratch, State};
@@ -48,6 +48,37 @@ fn convert(scratch: &mut Scratch, now: Timestamp) {
     stacks::keep_undeclared_files(scratch);
     stacks::record_successes(scratch);
     logins::bind_to_registries(scratch);
+    record_opened_ports(scratch);
+}
+
+/// Level 8 has the shared ports of one revision: the target of an incomplete rollback, or else the previous one.
+fn record_opened_ports(scratch: &mut Scratch) {
+    let known = scratch
+        .services()
+        .filter(|s| !s.shared_ports.is_empty() && s.opened_ports.is_empty());
+    for id in Vec::from_iter(known.map(|s| s.id)) {
+        scratch.edit_service(id, |s| {
+            let state = s.update.as_ref().map(|u| u.state);
+            let is_rollback = matches!(
+                state,
+                Some(UpdateState::RollbackStarted | UpdateState::RollbackPaused)
+            );
+            let revision = if is_rollback {
+                s.spec_version
+            } else {
+                s.previous_number()
+            };
+            let opened = s.shared_ports.iter().map(|&port| OpenedPort {
+                revision,
+                port,
+                is_shared: true,
+            });
+            s.opened_ports = opened.collect();
+            if !s.is_between_specs() {
+                s.shared_ports.clear();
+            }
+        });
+    }
 }
 
 /// As [`conversion`], for the state in a backup, whose nodes will never report their volumes.
