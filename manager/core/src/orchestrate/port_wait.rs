@@ -68,8 +68,14 @@ pub(super) fn is_overdue(service: &Service, task: &Task, now: Timestamp) -> bool
 pub(super) fn failure(state: &State, service: &Service, now: Timestamp) -> Option<String> {
     let mut tasks = state.tasks_of_service(service.id);
     let task = tasks.find(|t| is_overdue(service, t, now))?;
+    let mut others = state.tasks_of_slot(service.id, task.slot);
+    let order = if others.any(|t| t.is_live() && !service.is_current(t)) {
+        "; if it cannot listen while the old task runs, set the update order stop-first"
+    } else {
+        ""
+    };
     Some(format!(
-        "because {} does not listen on port {} after {}: correct the program, or `ports` and `expose`; if the task need not listen, use --ignore-budget",
+        "because {} does not listen on port {} after {}: correct the program, or `ports` and `expose`{order}; if the task need not listen, use --ignore-budget",
         task.name(),
         needed_port(service, task)?,
         format_duration(service.rollout_config().progress_deadline.max(WAIT_MAX))
