@@ -357,3 +357,19 @@ fn a_rollback_after_the_conversion_needs_the_ports_that_level_8_has_recorded() {
     run_listening(&mut sim, 80, |image| port_80_if(image == "b"));
     assert_eq!(sim.images(), ["a", "b"]);
 }
+
+#[test]
+fn a_late_copy_of_an_earlier_report_does_not_take_back_the_end_of_a_watch() {
+    let mut sim = watched("b", Level::OURS);
+    let (task, status) = (sim.running()[0].id, sim.running()[0].status.clone());
+    sim.run(6);
+    sim.commit(Txn {
+        expect: Vec::new(),
+        actions: vec![Action::TaskStatus {
+            node: NodeId(1),
+            task,
+            status,
+        }],
+    });
+    assert_eq!(sim.running()[0].status.has_outlived_watch, Some(true));
+}

@@ -143,6 +143,8 @@ fn reported(old: &Task, seen: &TaskStatus, entry: &Entry) -> Option<Task> {
         seen.error.clone_from(&old.status.error);
         seen.preempted_by = old.status.preempted_by;
     }
+    // The answer has the time of the report before it, and a late copy of that report must not take it back.
+    seen.has_outlived_watch = old.status.has_outlived_watch.or(seen.has_outlived_watch);
     let later = seen.at >= old.status.at && seen.is_news_to(&old.status);
     let newer = seen.state > old.status.state || (seen.state == old.status.state && later);
     // An agent reports only its own part of the states. The manager decides what happens to a lost task.
