@@ -19,6 +19,8 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 const LATE_PAUSE: Duration = Duration::from_secs(5);
 /// Longest pause for a standby, whose clients fail until the nodes know that it has taken over.
 const STANDBY_PAUSE: Duration = Duration::from_millis(250);
+/// Most standbys take over within this time after the end of the listener.
+const TAKEOVER: Duration = Duration::from_secs(60);
 /// Shortest and longest pause for a task without any port, if no client waits for one.
 const IDLE_PAUSES: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(30));
 
@@ -96,8 +98,8 @@ pub struct SocketWatch {
     declared: BTreeSet<u16>,
     /// Whether `declared` has the ports of the service. A node may get a task before them.
     pub knows_service: bool,
-    /// Whether [`is_standby`] has ever held. It holds no more when the listener has ended, and the task is about to take over.
-    pub was_standby: bool,
+    /// When [`is_standby`] last held. It holds no more when the listener has ended, and the task is about to take over.
+    pub standby_at: Option<Timestamp>,
     /// Whether the task ran before this agent started.
     is_adopted: bool,
     first_look: Option<Timestamp>,
@@ -144,7 +146,7 @@ impl SocketWatch {
             (true, false) => LATE_PAUSE,
             (false, _) => age.clamp(IDLE_PAUSES.0, IDLE_PAUSES.1),
         };
-        if lacks_port && self.was_standby {
+        if lacks_port && self.standby_at.is_some_and(|at| last.since(at) < TAKEOVER) {
             return Some(last + pause.min(STANDBY_PAUSE).max(rest));
         }
         // A new agent takes over all tasks at once, and few of them have just started.
@@ -207,7 +209,7 @@ mod tests {
     #[test]
     fn a_standby_is_looked_at_often_until_it_listens() {
         let mut watch = SocketWatch {
-            was_standby: true,
+            standby_at: Some(Timestamp(899_000)),
             is_adopted: true,
             ..SocketWatch::default()
         };
@@ -218,6 +220,13 @@ mod tests {
             watch.add(&open, !open.is_empty(), false);
             assert_eq!(watch.next_look(Duration::ZERO), wanted);
         }
+        watch.declare([81].into());
+        watch.looked(Timestamp(990_000));
+        assert_eq!(
+            watch.next_look(Duration::ZERO),
+            Some(Timestamp(995_000)),
+            "no task listens there"
+        );
     }
 
     #[test]

@@ -68,15 +68,15 @@ pub(super) fn find(
     let is_overdue = |at: Timestamp| now.since(at) >= LISTEN_TIME;
     let deaf = reported(|facts| &facts.closed_ports).filter(|task| task.running_at.is_some_and(is_overdue));
     let closed = BTreeSet::from_iter(reported(|facts| &facts.closed_ports).map(|task| task.id));
-    let is_standby = |task: &Task| {
-        let listens = |other: &Task| {
-            other.is_live()
-                && !closed.contains(&other.id)
-                && Listening::of(other).is_some_and(|own| !own.declared.is_empty())
-        };
-        let mut others = state.tasks_of_service(task.service);
-        task.host_ports.is_empty() && others.any(|other| listens(other) && other.spec.runs_like(&task.spec))
-    };
+    let concerned = BTreeSet::from_iter(reported(|facts| &facts.closed_ports).map(|task| task.service));
+    let listeners = (concerned.into_iter().flat_map(|id| state.tasks_of_service(id))).filter(|task| {
+        task.is_live()
+            && !closed.contains(&task.id)
+            && Listening::of(task).is_some_and(|own| !own.declared.is_empty())
+    });
+    let served = BTreeSet::from_iter(listeners.map(|task| (task.service, task.spec_version)));
+    let is_standby =
+        |task: &Task| task.host_ports.is_empty() && served.contains(&(task.service, task.spec_version));
     let deaf = BTreeSet::from_iter(deaf.filter(|task| !is_standby(task)).map(|task| task.service));
     for service in state.services() {
         let spec = &service.spec;

@@ -56,7 +56,9 @@ impl Worker {
     fn declare_ports(&mut self) {
         let of_service = ports_of_service(&self.task, &self.order.borrow().set).cloned();
         self.sockets.watch.knows_service = self.order.borrow().set.services.contains_key(&self.task.service);
-        self.sockets.watch.was_standby |= is_standby(&self.task, &self.order.borrow().set);
+        if is_standby(&self.task, &self.order.borrow().set) {
+            self.sockets.watch.standby_at = Some(boottime());
+        }
         let published = self
             .task
             .host_ports
