@@ -203,7 +203,7 @@ fn the_rollback_of_a_later_change_keeps_the_new_content() {
             sim.admit(back)
                 .warnings
                 .concat()
-                .contains("st_key keeps its present content")
+                .contains("st_key does not return to its earlier content")
         );
         assert_eq!(
             (
@@ -212,6 +212,32 @@ fn the_rollback_of_a_later_change_keeps_the_new_content() {
             ),
             ("v1", "new")
         );
+    }
+}
+
+#[test]
+fn a_rollback_takes_the_content_of_a_later_deploy_back() {
+    for (deployed, target, wanted) in [(&["bad"][..], 1, "new"), (&["old", "bad"][..], 3, "old")] {
+        let mut sim = cluster();
+        let made = replace(&mut sim, "st_key", None, Some("new"));
+        sim.admit(made);
+        for data in deployed {
+            let stack = StackSpec {
+                namespace: "st".into(),
+                services: vec![user("web")],
+                secrets: vec![SecretSpec {
+                    data: (*data).into(),
+                    ..secret("st_key")
+                }],
+                ..StackSpec::default()
+            };
+            let made = deploy_stack(&sim.state, stack, false, sim.now, &mut sim.ids);
+            sim.admit(made);
+        }
+        let to = Some(model::object::StackPoint::Revision(target));
+        let back = manager_core::admit::rollback_stack(&sim.state, "st", to, sim.now, &mut sim.ids);
+        sim.admit(back);
+        assert_eq!(values(&sim)[0], wanted, "{deployed:?}");
     }
 }
 

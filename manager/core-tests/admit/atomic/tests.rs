@@ -514,6 +514,34 @@ fn the_way_back_restores_a_job_with_its_result_and_does_not_run_it() {
 }
 
 #[test]
+fn a_migration_that_still_fetches_its_image_does_not_start_after_the_way_back() {
+    let sim = after("a,a,job,plain a,b,job,plain,runs:slow,atomic");
+    assert_eq!(record(&sim, 2).result, RolledBack);
+    assert!(sim.tasks("shop_job").iter().all(|t| !t.is_live()));
+}
+
+#[test]
+fn a_worker_that_exits_on_purpose_leaves_its_revision_good() {
+    let mut sim = after("a,a");
+    let task = sim.tasks("shop_db")[0].clone();
+    let exit = manager_core::txn::Action::TaskStatus {
+        node: task.node.unwrap(),
+        task: task.id,
+        status: TaskStatus {
+            state: TaskState::Complete,
+            ..TaskStatus::new(sim.now)
+        },
+    };
+    sim.commit(Txn {
+        actions: vec![exit],
+        ..Txn::default()
+    });
+    sim.run(10);
+    begin(&mut sim, "b,a");
+    assert!(!record(&sim, 1).has_crashed);
+}
+
+#[test]
 fn a_secret_goes_back_only_with_the_whole_stack() {
     for (script, content, result) in [
         ("a,a,key crash,b,key,atomic", b"a", RolledBack),

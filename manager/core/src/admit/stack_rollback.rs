@@ -259,12 +259,8 @@ pub(super) fn restore(
         release: super::releases::for_rollback(state, name, record.release_at(number)),
         ..StackSpec::default()
     };
-    // Only the rollback of the replacement itself brings the content of a secret back.
-    let last = record.history.iter().rfind(|r| !r.is_automatic);
-    let undone = last.filter(|r| r.origin.cause == returning_files::replacement_cause(Kind::Secret));
-    let is_undone = |secret: &Object| undone.is_some_and(|r| r.changed.contains(&secret.key()));
     for object in objects.values().filter(|o| !o.is_earlier()) {
-        let successor = returning_files::successor(state, object).filter(|_| !is_undone(object));
+        let successor = replacement_of(state, record, number, object);
         change
             .warnings
             .extend(successor.as_ref().map(|own| returning_files::kept(own.name())));
@@ -290,6 +286,20 @@ pub(super) fn restore(
     }
     super::claim_sizes::keep_in_rollback(state, &mut stack);
     stack
+}
+
+/// The content that `secret replace` has given to a secret of the revision `number`. Only the rollback of the replacement itself undoes it.
+fn replacement_of(state: &State, record: &Stack, number: u64, secret: &Object) -> Option<Object> {
+    returning_files::successor(state, secret)?;
+    let cause = returning_files::replacement_cause(Kind::Secret);
+    let is_namesake =
+        |o: &Object| matches!(o, Object::Secret(_)) && !o.is_earlier() && o.name() == secret.name();
+    let mut before_last = record.history.iter().rev().filter(|r| !r.is_automatic).skip(1);
+    let replacement = before_last
+        .find(|r| r.number > number && r.origin.cause == cause && r.before.iter().any(is_namesake))?;
+    stacks::objects_at(state, record, replacement.number)
+        .into_values()
+        .find(is_namesake)
 }
 
 /// A warning for each awaited job that a rollback returns to its earlier version.

@@ -35,11 +35,8 @@ pub(super) fn record(
         if !scratch.has_room(service.id) {
             return false;
         }
-        for waiting in tasks
-            .iter()
-            .filter(|t| t.desired == DesiredState::Ready || t.node.is_none())
-        {
-            scratch.edit_task(waiting.id, |t| t.desired = t.desired.max(DesiredState::Shutdown));
+        for waiting in tasks.iter().filter(|t| t.is_live() && !t.is_at_work()) {
+            scratch.edit_task(waiting.id, |t| t.desired = DesiredState::Shutdown);
         }
         let spec = scratch.parts_of(&service.spec).0;
         scratch.put(Object::Task(Arc::new(Task {

@@ -422,9 +422,8 @@ fn act_on_failure(
         FailureAction::Pause | FailureAction::Rollback => {
             let (state, what) = pause_of(status);
             let message = format!("{what} paused {}", why.text);
-            let outage = (refusal.map(|why| format!("; {why}")))
-                .or_else(|| outage(scratch, service, back))
-                .unwrap_or_default();
+            let outage = outage(scratch, service, back).unwrap_or_default()
+                + &refusal.map(|why| format!("; {why}")).unwrap_or_default();
             scratch.edit_service(service.id, |s| {
                 if let Some(u) = &mut s.update {
                     u.state = state;

@@ -3,22 +3,23 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use model::object::{DeployRecord, DeployResult, Object, ObjectKind, Service, Stack, StackRevision, Task};
-use model::spec::{FailureAction, Route, ServiceSpec, TaskSpec};
+use model::object::{
+    DeployRecord, DeployResult, Object, ObjectKind, RevisionKind, Service, Stack, StackRevision, Task,
+};
+use model::spec::{FailureAction, Route, ServiceMode, ServiceSpec, TaskSpec};
 use model::task_state::{DesiredState, TaskState};
 
 use super::way_back::{common_place, describe, written_places};
 use super::{changes_by_revision, differences, objects_at, services_at};
 use crate::state::deploy_records::keeps_version;
+use crate::state::migrations::running_attempts;
 use crate::state::{Scratch, State, stack_of_service};
 
 /// The last successful revision before the deploy `revision`; `None` if the stack had no services then. A revision without a result
-/// counts as a success. A scaling does not count while the version that it has scaled does not work.
+/// counts as a success. The change of a single object does not count while the deploy before it does not work.
 pub(crate) fn target<'a>(state: &State, stack: &'a Stack, revision: u64) -> Option<&'a StackRevision> {
-    let at = |number| objects_at(state, stack, number).into_values();
-    let only_scales = |number: u64| differences(at(number - 1), at(number)).iter().all(keeps_version);
     let is_success = |r: &DeployRecord| {
-        r.result == DeployResult::Succeeded && !(r.leaves_faults && only_scales(r.revision))
+        r.result == DeployResult::Succeeded && !(r.leaves_faults && r.kind == RevisionKind::Other)
     };
     let earlier = stack.history.iter().rev().skip_while(|r| r.number >= revision);
     let found = earlier
@@ -48,7 +49,8 @@ pub(crate) fn open_way<'a>(
         .or_else(|| way.started_writer())
         .or_else(|| way.changed_guard())
         .or_else(|| way.passed_migration())
-        .or_else(|| way.unknown_result());
+        .or_else(|| way.new_job_at_work())
+        .or_else(|| way.job_without_result());
     obstacle.map_or(Ok(target), |why| Err(by_hand(state, stack, target.number, &why)))
 }
 
@@ -256,7 +258,7 @@ impl<'a> AtomicWay<'a> {
             .earlier
             .iter()
             .map(|s| &*s.spec)
-            .filter(|old| self.has_left(old));
+            .filter(|old| self.would_restart_earlier(old));
         left.find_map(|old| {
             let own = Vec::from_iter(versions.iter().filter(|s| s.spec.name == old.name));
             let is_awaited = |job: &&&String| hooks.contains(**job) || own.iter().any(|s| s.spec.awaits(job));
@@ -269,7 +271,7 @@ impl<'a> AtomicWay<'a> {
     }
 
     /// Whether a server would start again in the version `old`, of which no task is left.
-    fn has_left(&self, old: &ServiceSpec) -> bool {
+    fn would_restart_earlier(&self, old: &ServiceSpec) -> bool {
         let others = self.earlier.iter().map(|s| &*s.spec);
         if old.mode.is_job() || old.runs_once(false, others) || old.mode.replicas() == Some(0) {
             return false;
@@ -283,27 +285,41 @@ impl<'a> AtomicWay<'a> {
             && !live.any(|t| is_same_version(&old.task, &t.spec))
     }
 
-    /// A changed job for which the target has no result: it would lose its running attempt, or count as completed without a proof.
-    fn unknown_result(&self) -> Option<String> {
-        let had_faults = self.stack.result(self.target).is_some_and(|r| r.leaves_faults);
-        let is_changed_job = |s: &&Arc<Service>| {
-            s.spec
-                .runs_once(false, self.present.iter().map(|other| &*other.spec))
-                && !self.state.is_hook(s)
-                && self.differs(&s.spec.name, &s.spec.task)
+    /// The services that the way back may change. It leaves hooks alone.
+    fn workloads(&self) -> impl Iterator<Item = &Arc<Service>> {
+        self.present.iter().filter(|s| !self.state.is_hook(s))
+    }
+
+    /// A job with a running attempt, which the target lacks or has scaled to 0.
+    fn new_job_at_work(&self) -> Option<String> {
+        let is_off = |old: &ServiceSpec| {
+            matches!(
+                old.mode,
+                ServiceMode::Replicated { replicas: 0 } | ServiceMode::ReplicatedJob { completions: 0, .. }
+            )
         };
-        self.present.iter().filter(is_changed_job).find_map(|job| {
-            let name = &job.spec.name;
-            if self
-                .earlier_spec(name)
-                .is_some_and(|old| old.mode.replicas() != Some(0))
-            {
-                return had_faults
-                    .then(|| format!("job {name} may not have completed in revision {}", self.target));
-            }
-            (self.state.tasks_of_service(job.id))
-                .any(|t| t.is_live() && t.is_running())
-                .then(|| format!("that would end the new job {name}, which still runs"))
-        })
+        let job = self.workloads().find(|s| {
+            self.earlier_spec(&s.spec.name).is_none_or(is_off)
+                && running_attempts(self.state, s).next().is_some()
+        })?;
+        Some(format!(
+            "that would end the new job {}, which still runs",
+            job.spec.name
+        ))
+    }
+
+    /// A changed job that would count as completed, although the target had a service that did not work.
+    fn job_without_result(&self) -> Option<String> {
+        self.stack.result(self.target).filter(|r| r.leaves_faults)?;
+        let others = || self.earlier.iter().map(|s| &*s.spec);
+        let job = self.workloads().find(|s| {
+            self.earlier_spec(&s.spec.name)
+                .is_some_and(|old| old.runs_once(false, others()))
+                && self.differs(&s.spec.name, &s.spec.task)
+        })?;
+        Some(format!(
+            "job {} may not have completed in revision {}",
+            job.spec.name, self.target
+        ))
     }
 }

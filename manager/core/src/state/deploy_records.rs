@@ -240,9 +240,12 @@ pub(super) fn with_new_result(
 /// Marks the revisions of the version that the last revision of `stack` replaces, if tasks of the stack still crash.
 fn note_crashes(before: &State, stack: &Stack, results: &mut [DeployRecord], now: Timestamp) {
     let own = before.stack_objects(&stack.name).filter(|o| !o.is_one_off());
+    // A stopped service has no successors that could clear it, so it counts only for its own change.
+    let changed = stack.history.last().map_or(&[][..], |r| &r.changed);
+    let counts = |s: &Service| !s.is_stopped || changed.contains(&Key::Service(s.id));
     if !own
         .filter_map(Service::of)
-        .any(|s| still_crashes(before, &s, now))
+        .any(|s| counts(&s) && still_crashes(before, &s, now))
     {
         return;
     }

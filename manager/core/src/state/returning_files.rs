@@ -31,7 +31,7 @@ fn is_same_file(a: &Object, b: &Object) -> bool {
         }
 }
 
-/// Whether a replacement has removed this content, and it has not become the current one again.
+/// Whether a replacement has removed this content, and it has not been the current one since.
 fn was_replaced(state: &State, kind: Kind, file: &Object) -> bool {
     let current = state.named(kind, file.name()).and_then(|key| state.object(key));
     if current.as_ref().is_some_and(|own| is_same_file(own, file)) {
@@ -41,11 +41,12 @@ fn was_replaced(state: &State, kind: Kind, file: &Object) -> bool {
         // No deploy makes versions outside of stacks.
         return current.is_some();
     };
-    let cause = replacement_cause(kind);
-    let replacements = stack.history.iter().filter(|own| own.origin.cause == cause);
-    replacements
-        .flat_map(|own| &own.before)
-        .any(|old| !old.is_earlier() && is_same_file(old, file))
+    let has_removed_it = |old: &Object| !old.is_earlier() && is_same_file(old, file);
+    let last = stack
+        .history
+        .iter()
+        .rfind(|own| own.before.iter().any(has_removed_it));
+    last.is_some_and(|own| own.origin.cause == replacement_cause(kind))
 }
 
 /// The present version of a secret, if a replacement has removed the content of `secret`.
@@ -57,10 +58,10 @@ pub(crate) fn successor(state: &State, secret: &Object) -> Option<Object> {
     .then_some(present)
 }
 
-/// The warning for a rollback that keeps the present content of a secret.
+/// The warning for a rollback that does not restore the replaced content of a secret.
 pub(crate) fn kept(name: &str) -> String {
     format!(
-        "secret {name} keeps its present content, because the earlier one was replaced and may have leaked: `rswarm secret replace {name} FILE` changes it"
+        "secret {name} does not return to its earlier content, which was replaced and may have leaked: `rswarm secret replace {name} FILE` changes it"
     )
 }
 

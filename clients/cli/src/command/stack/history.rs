@@ -236,7 +236,7 @@ pub(crate) async fn rollback(client: &Client, args: &RollbackArgs) -> Result<u8,
     if args.preview.dry_run {
         return preview::rollback(client, request, &args.preview.output()).await;
     }
-    if target.is_some() {
+    if !known.target_words.is_empty() {
         render::progress(&format!("The target of this rollback is {}", known.target_words));
     }
     let mut before = Before::read(client, stack).await?;
