@@ -263,13 +263,8 @@ impl<'a> Player<'a> {
                 "{:?} ends with {code}, but its result is {result}\n{text}",
                 sent.way
             );
-            let fault = player.fault("code-and-history", details);
-            match result {
-                // The manager that answers may be behind the leader.
-                "running" => Ok(Some(fault)),
-                _ if history::agrees(code, result) => Ok(None),
-                _ => Err(fault),
-            }
+            // The manager that answers may be behind the leader, so a disagreement must last.
+            Ok((!history::agrees(code, result)).then(|| player.fault("code-and-history", details)))
         })?;
         Ok(code)
     }
