@@ -9,10 +9,11 @@ use simulator::sim::results::ResultFlaw;
 const SEEDS: u64 = 200;
 
 /// Kinds of events that must occur. Otherwise the simulation tests too little.
-const MUST_HAPPEN: [&str; 11] = [
+const MUST_HAPPEN: [&str; 13] = [
     "atomic deploys taken back",
     "atomic deploys that stay",
     "daemons away",
+    "deploys beside unfinished services",
     "failed",
     "leaders that died",
     "new migrations alone",
@@ -20,6 +21,7 @@ const MUST_HAPPEN: [&str; 11] = [
     "stacks rolled back",
     "succeeded",
     "tasks preempted",
+    "updates reported as successes",
     "whole releases",
 ];
 

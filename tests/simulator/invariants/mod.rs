@@ -63,7 +63,7 @@ use std::collections::BTreeMap;
 
 use manager_core::{Changes, Entry, State, Txn};
 use model::NodeId;
-use model::object::{Availability, Key, Object, Task};
+use model::object::{Availability, Key, Object, Service, Task};
 
 use crate::sim::cluster::Cluster;
 use crate::sim::log::Source;
@@ -238,6 +238,16 @@ pub fn check_quiet(cluster: &Cluster) -> Option<String> {
 /// A property that does not hold.
 pub fn check_plan(state: &State, txn: &Txn) -> Result<(), String> {
     members_take_turns::check_plan(state, txn).map_err(|why| format!("members_take_turns (I34): {why}"))
+}
+
+/// Checks a service whose update the leader reports as a success to a waiting command (I65).
+///
+/// # Errors
+/// The fact on a host that contradicts the report.
+pub fn check_reported_success(cluster: &Cluster, service: &Service) -> Result<(), String> {
+    let name = &service.spec.name;
+    success_is_true::holds(cluster, &cluster.state, service)
+        .map_err(|why| format!("success_is_true (I65): the update of {name} has succeeded, but {why}"))
 }
 
 /// Checks that a manager has the right state after it has applied the whole Raft log (I2, I4).

@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use manager_core::State;
 use model::assignment::ServiceEndpoints;
 use model::object::{NodeState, Service, Task};
 use model::spec::{DependencyCondition, RestartCondition};
@@ -23,7 +24,7 @@ pub(super) fn check(seen: &Seen<'_>) -> Result<(), String> {
     for success in successes(seen.changes) {
         let services = cluster.results.promised.get(&success);
         for service in services.into_iter().flat_map(|all| all.values()) {
-            holds(seen, service).map_err(|why| {
+            holds(cluster, seen.before, service).map_err(|why| {
                 let (stack, revision) = &success;
                 format!("revision {revision} of stack {stack} has succeeded, but {why}")
             })?;
@@ -32,17 +33,16 @@ pub(super) fn check(seen: &Seen<'_>) -> Result<(), String> {
     Ok(())
 }
 
-/// Checks one service. `service` has the spec of the revision.
-fn holds(seen: &Seen<'_>, service: &Service) -> Result<(), String> {
-    let cluster = seen.cluster;
+/// Checks one service. `service` has the spec of the change, and `before` is the state before the result.
+pub(super) fn holds(cluster: &Cluster, before: &State, service: &Service) -> Result<(), String> {
     // The entry of the next change may write the result, which then is about the time before that change.
-    let Some(present) = seen.before.service(service.id).or(seen.after.service(service.id)) else {
+    let Some(present) = before.service(service.id).or(cluster.state.service(service.id)) else {
         return Ok(());
     };
     if present.is_stopped || present.spec.mode.replicas() == Some(0) {
         return Ok(());
     }
-    let is_job = is_awaited_job(seen, service) && !is_other(service, present);
+    let is_job = is_awaited_job(&cluster.state, service) && !is_other(service, present);
     let own = |id: &TaskId| Some(&*cluster.results.tasks.get(id)?.1).filter(|t| t.service == service.id);
     for (node, host) in cluster
         .hosts
@@ -94,9 +94,9 @@ fn is_old(service: &Service, task: &Task) -> bool {
 }
 
 /// Whether a service is a job without a schedule, or can complete and is awaited by another one.
-fn is_awaited_job(seen: &Seen<'_>, service: &Service) -> bool {
+fn is_awaited_job(state: &State, service: &Service) -> bool {
     let spec = &service.spec;
-    let mut needs = seen.after.services().flat_map(|s| &s.spec.task.depends_on);
+    let mut needs = state.services().flat_map(|s| &s.spec.task.depends_on);
     let is_needed = needs.any(|on| on.service == spec.name && on.condition == DependencyCondition::Completed);
     let can_complete = spec.task.restart.condition != RestartCondition::Any;
     spec.schedule.is_none() && (spec.mode.is_job() || (is_needed && can_complete))

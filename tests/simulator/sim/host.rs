@@ -315,7 +315,7 @@ impl Local {
     }
 
     /// Whether the exit code of the container was 0. `None` unless the container has run and ended.
-    pub fn has_completed(&self) -> Option<bool> {
+    pub fn is_exit_code_zero(&self) -> Option<bool> {
         let Seen::Ended { code, .. } = self.task.seen else {
             return None;
         };

@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
+use manager_core::access::Sight;
 use manager_core::admit::{self, atomic};
+use manager_core::results::{AwaitedChange, Outcome, report};
+use model::access::{Rights, Role};
 use model::audit::Actor;
 use model::object::{DeployRecord, DeployResult};
 use model::spec::{
@@ -15,12 +18,15 @@ use super::Report;
 use super::cluster::{Cluster, NODE_CPUS};
 use super::results::ResultFlaw;
 use super::workload::{base, port};
+use crate::invariants::check_reported_success;
 
 const STACK: &str = "shop";
 const NETWORK: &str = "shop_net";
 const MIGRATION: &str = "shop_migrate";
 const IMPORT: &str = "shop_import";
 const WEB: &str = "shop_web";
+/// A server outside the stack, whose updates have no stored result.
+const SITE: &str = "site";
 /// The service that takes the room of the stack.
 const URGENT: &str = "urgent";
 /// Number of changes between the first deploy and the last one.
@@ -114,18 +120,27 @@ impl Releases {
         let nodes = 2 + self.cluster.rng.below(3);
         let managers = self.cluster.rng.pick(&[1, 3]).unwrap_or(1);
         self.cluster.begin_with(nodes, managers)?;
+        self.create_site()?;
         self.release_without_faults()?;
         // These faults also fail a good release now and then, so some lives do without them.
         self.cluster.faults = self.cluster.rng.percent(50);
         for _ in 0..CHANGES {
             self.disturb()?;
-            self.change()?;
             // A user may give up early, or outwait a silent node.
             let patience = self.cluster.rng.pick(&[4, 30, 30, 30, 30, 140]).unwrap_or(0);
-            self.wait(Duration::from_secs(patience))?;
+            if self.cluster.rng.percent(15) {
+                self.update_site(Duration::from_secs(patience))?;
+            } else {
+                self.change()?;
+                self.wait(Duration::from_secs(patience))?;
+            }
             if self.cluster.rng.percent(70) {
                 self.cluster.end_faults();
             }
+        }
+        if self.cluster.results.has_taken_over {
+            let kind = "deploys beside unfinished services";
+            self.cluster.note(kind, kind.into());
         }
         self.cluster.faults = false;
         self.cluster.end_faults();
@@ -155,16 +170,69 @@ impl Releases {
     fn wait(&mut self, limit: Duration) -> Result<(), String> {
         let end = self.cluster.now + limit;
         while self.cluster.now < end {
-            if self.cluster.faults && self.cluster.rng.percent(2) {
-                self.cluster.fault();
-            }
-            self.cluster.tick(TICK)?;
+            self.tick()?;
             let ended = self
                 .last_result()
                 .filter(|r| r.result != DeployResult::Running && !r.may_go_back);
             if let Some(result) = ended.map(|record| record.result.as_str()) {
                 self.cluster
                     .note(result, format!("the newest revision: {result}"));
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    fn tick(&mut self) -> Result<(), String> {
+        if self.cluster.faults && self.cluster.rng.percent(2) {
+            self.cluster.fault();
+        }
+        self.cluster.tick(TICK)
+    }
+
+    fn create_site(&mut self) -> Result<(), String> {
+        let (cluster, mut spec) = (&mut self.cluster, base(SITE, "a"));
+        spec.mode = ServiceMode::Replicated { replicas: 1 };
+        spec.endpoint.ports = vec![port(8081, PublishMode::Ingress)];
+        spec.update.monitor = Some(Duration::from_secs(1));
+        let now = cluster.managers.log_now(cluster.now);
+        let made = admit::create_service(&cluster.state, spec, now, &mut cluster.rng);
+        cluster.ask("services created", made)
+    }
+
+    /// Updates the site, and asks the leader for the result as a command does.
+    fn update_site(&mut self, limit: Duration) -> Result<(), String> {
+        let site = |cluster: &Cluster| cluster.state.services().find(|s| s.spec.name == SITE).cloned();
+        let old = site(&self.cluster).ok_or("the site is gone")?;
+        let mut spec = (*old.spec).clone();
+        self.number += 1;
+        spec.task.container.env = vec![format!("RELEASE={}", self.number)];
+        let since = self.cluster.managers.log_now(self.cluster.now);
+        let made = admit::update_service(&self.cluster.state, SITE, None, spec, since);
+        self.cluster.ask("services updated", made)?;
+        // The request may have been lost.
+        let Some(new) = site(&self.cluster).filter(|new| new.spec_version > old.spec_version) else {
+            return Ok(());
+        };
+        let change = AwaitedChange {
+            services: vec![SITE.to_owned()],
+            since,
+            ..AwaitedChange::default()
+        };
+        let (end, rights) = (self.cluster.now + limit, Rights::everywhere(Role::Admin));
+        while self.cluster.now < end {
+            self.tick()?;
+            if self.cluster.managers.lead.is_none() {
+                continue;
+            }
+            let now = self.cluster.managers.log_now(self.cluster.now);
+            let outcome = report(Sight::new(&self.cluster.state, &rights), &change, now).outcome;
+            if outcome == Outcome::Succeeded {
+                let kind = "updates reported as successes";
+                self.cluster.note(kind, kind.into());
+                return check_reported_success(&self.cluster, &new);
+            }
+            if outcome != Outcome::Running {
                 break;
             }
         }
@@ -226,7 +294,7 @@ impl Releases {
         self.deploy(is_atomic)
     }
 
-    /// Gives services a new version. A job may work for longer than the watch of a new task.
+    /// Gives services a new version, and the server sometimes other replicas. A job may work for longer than the watch of a new task.
     fn edit(&mut self, names: &[&str], may_fail: bool) {
         self.number += 1;
         let rng = &mut self.cluster.rng;
@@ -247,6 +315,12 @@ impl Releases {
                 .pick(&[0, 0, 9])
                 .filter(|_| may_fail && !is_server)
                 .unwrap_or(0);
+            if let ServiceMode::Replicated { replicas } = &mut service.mode
+                && is_server
+                && rng.percent(30)
+            {
+                *replicas = rng.pick(&[1, 2, 3]).unwrap_or(1);
+            }
             container.image = image.into();
             container.env = vec![format!("RELEASE={}", self.number), format!("WORKS_FOR={work}")];
         }

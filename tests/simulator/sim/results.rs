@@ -29,6 +29,8 @@ pub struct ResultLedger {
     pub promised: BTreeMap<(String, u64), BTreeMap<ServiceId, Arc<Service>>>,
     /// Services whose last change has not succeeded → the revision of that change.
     unproven: BTreeMap<ServiceId, u64>,
+    /// Whether a deploy has stood for a service that it did not change.
+    pub(super) has_taken_over: bool,
     /// Each task as it was created, with the index of that entry.
     pub tasks: BTreeMap<TaskId, (u64, Arc<Task>)>,
     /// The containers that have ended, and whether their exit code was 0.
@@ -86,8 +88,9 @@ impl ResultLedger {
                         .or_default();
                     for object in state.stack_objects(&stack.name) {
                         if let Object::Service(service) = object
-                            && self.unproven.contains_key(&service.id)
+                            && let Some(changed_in) = self.unproven.get(&service.id)
                         {
+                            self.has_taken_over |= *changed_in < deploy.number;
                             own.insert(service.id, service);
                         }
                     }
@@ -115,8 +118,11 @@ impl Cluster {
     /// # Errors
     /// A property that does not hold.
     pub(super) fn decide_results(&mut self) -> Result<(), String> {
+        if self.state.stacks().next().is_none() {
+            return Ok(());
+        }
         self.look_at_hosts();
-        if self.managers.lead.is_none() || self.state.stacks().next().is_none() {
+        if self.managers.lead.is_none() {
             return Ok(());
         }
         let now = self.managers.log_now(self.now);
@@ -157,7 +163,7 @@ impl Cluster {
             let ended = host
                 .tasks
                 .iter()
-                .filter_map(|(id, local)| Some((*id, local.has_completed()?)));
+                .filter_map(|(id, local)| Some((*id, local.is_exit_code_zero()?)));
             self.results.exits.extend(ended);
         }
         self.results.heard.extend(&self.heard);
