@@ -148,7 +148,8 @@ impl Moment {
 
 #[test]
 fn the_wait_ends_when_a_service_is_done_or_has_failed_for_good() {
-    let rows: [(&str, (RestartCondition, u64), &[TaskState], Outcome); 10] = [
+    type Row<'a> = (&'a str, (RestartCondition, u64), &'a [TaskState], Outcome);
+    let rows: [Row<'_>; 10] = [
         ("it runs", (Never, 0), &[Running], Outcome::Succeeded),
         ("it is done", (Never, 0), &[Complete], Outcome::Succeeded),
         (
