@@ -52,7 +52,10 @@ impl<'a> Versions<'a> {
     pub(super) fn is_replaced(&self) -> bool {
         let own = self.service.history.iter().rfind(|r| r.origin.at == self.since);
         let present = &self.service.spec.task;
-        let restarted = own.map(|own| TaskSpec { force_update: present.force_update, ..own.spec.task.clone() });
+        let restarted = own.map(|own| TaskSpec {
+            force_update: present.force_update,
+            ..own.spec.task.clone()
+        });
         self.is_later() && !goes_back(self.service) && restarted.is_some_and(|own| !own.runs_like(present))
     }
 
