@@ -4,6 +4,7 @@ mod board;
 mod display;
 mod ending;
 mod exit_code;
+mod flags;
 mod followed;
 mod missing_files;
 mod reason;
@@ -20,11 +21,11 @@ use tokio::time::{sleep, timeout};
 use tonic::Status;
 
 pub(crate) use exit_code::{INTERRUPTED, TIMED_OUT};
+pub(crate) use flags::Wait;
 pub(crate) use missing_files::note_start;
 pub(crate) use warned::note_warned;
 
 use crate::client::{Client, Fail};
-use crate::command::service_flags::Wait;
 use board::Board;
 use display::ProgressOutput;
 

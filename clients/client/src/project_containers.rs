@@ -315,8 +315,9 @@ impl NamedService {
         copies: Option<&StackSpec>,
     ) -> Result<Vec<String>, Status> {
         let name = &self.service.spec.name;
-        let warnings =
-            stack::switch_with_copies(client, std::slice::from_ref(name), how, timeout, copies).await?;
+        let warnings = stack::switch_with_copies(client, std::slice::from_ref(name), how, timeout, copies)
+            .await?
+            .warnings;
         self.await_start(client, timeout).await?;
         Ok(warnings)
     }

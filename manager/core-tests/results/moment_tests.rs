@@ -284,7 +284,7 @@ fn the_wait_for_judged_canaries_ends_with_their_verdict() {
         (UpdateState::RollbackCompleted, true, Outcome::RolledBack),
     ] {
         let mut moment = Moment::plain();
-        moment.revise(1, "new");
+        moment.revise(u64::from(want == Outcome::RolledBack), "new");
         (moment.db().update.canary, moment.db().update.judges_canaries) = (1, is_judged);
         moment.services[0].update = Some(UpdateStatus::begun(state, Timestamp(1), ""));
         assert_eq!(moment.with_ends(&[Running], 0).outcome(), want, "{state:?}");

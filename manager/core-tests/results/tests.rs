@@ -209,7 +209,7 @@ fn a_scaling_behind_a_failed_migration_ends_as_the_deploy_has() {
     let end = wait(&mut sim, &own, 40);
     assert_eq!(
         (end.outcome, &*end.serving),
-        (Failed, "shop_app has 1 task of the earlier version (one)")
+        (Paused, "shop_app has 1 task of the earlier version (one)")
     );
     assert!(
         end.services[1].text.contains("shop_app waits in the background"),
@@ -312,6 +312,7 @@ fn a_run_by_hand_has_its_own_result_beside_a_later_one() {
     job.schedule = Some(Schedule {
         cron: "0 0 1 1 *".into(),
         concurrency: Concurrency::Replace,
+        history: 10,
         ..Schedule::default()
     });
     sim.create(job);
@@ -345,6 +346,25 @@ fn canaries_end_the_wait_but_a_scaling_beside_them_waits_for_its_tasks() {
         admit::steer_rollout(&sim.state, "web", None, Steer::Abort, sim.now)
     });
     assert_eq!(wait(&mut sim, &own, 30).outcome, Succeeded);
+}
+
+#[test]
+fn a_stop_before_the_new_version_serves_is_no_success() {
+    let stop = |sim: &mut Sim, name: &str| {
+        change(sim, name, |sim| {
+            admit::switch_services(&sim.state, &[name.into()], admit::Switch::Stop, sim.now)
+        });
+    };
+    let mut sim = Sim::new(1);
+    let alone = create(&mut sim, spec("unready", 1));
+    let whole = deploy(&mut sim, vec![named("web", "unready")]);
+    stop(&mut sim, "web");
+    stop(&mut sim, "shop_web");
+    assert_eq!(
+        [&alone, &whole].map(|own| wait(&mut sim, own, 5).outcome),
+        [Failed; 2]
+    );
+    assert_eq!(last_record(&sim).result, DeployResult::Superseded);
 }
 
 #[test]

@@ -10,7 +10,7 @@ mod words;
 use std::collections::BTreeSet;
 
 use model::access::Role;
-use model::object::{DeployRecord, DeployResult, Key, Service, Stack, StackPoint};
+use model::object::{DeployRecord, DeployResult, Key, Service, Stack, StackPoint, Task};
 use model::standing::{ServiceStanding, ServiceView};
 use model::{ServiceId, TaskId, Timestamp};
 
@@ -112,11 +112,17 @@ struct Part<'a> {
     result: ServiceResult,
     /// The result that the goal [`Goal::Start`] has turned into a success.
     excused: Option<ServiceResult>,
-    /// Whether a later change has replaced the spec of this one, and no stored result says so.
+    /// Whether a later change has replaced the spec of this one or has stopped its tasks, and no stored result says so.
     is_replaced: bool,
 }
 
 impl Part<'_> {
+    /// Whether a user has stopped the service after the change had given it tasks.
+    fn is_stopped_since(&self) -> bool {
+        let is_cut = |task: &&Task| task.meta.created_at >= self.view.since && !task.is_done();
+        self.view.standing() == ServiceStanding::Stopped && self.view.tasks.iter().any(is_cut)
+    }
+
     fn outcome(&self) -> Outcome {
         if self.is_replaced {
             return Outcome::Failed;
@@ -306,7 +312,7 @@ pub fn report(sight: Sight<'_>, change: &AwaitedChange, now: Timestamp) -> Repor
     if records.is_empty() {
         parts
             .iter_mut()
-            .for_each(|part| part.is_replaced = part.versions.is_replaced());
+            .for_each(|part| part.is_replaced = part.versions.is_replaced() || part.is_stopped_since());
         causes.extend(
             gone.iter()
                 .map(|(reference, _)| format!("service {reference:.100} was removed meanwhile")),

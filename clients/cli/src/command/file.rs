@@ -13,9 +13,8 @@ use serde_json::json;
 use crate::client::{Client, Fail};
 use crate::command::network::pairs;
 use crate::command::remove::remove_each;
-use crate::command::service_flags::Wait;
 use crate::pretty;
-use crate::progress::AwaitedChange;
+use crate::progress::{AwaitedChange, Wait};
 use crate::render::{self, InspectArgs, Inspected, ListArgs};
 
 // The arguments that give a secret its content.

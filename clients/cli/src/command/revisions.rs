@@ -47,8 +47,11 @@ async fn revisions(client: &Client, service: &str) -> Result<(Vec<Revision>, u64
 }
 
 /// Names the revision `to` of a service, or else the previous one, before a rollback. The manager refuses a missing revision.
-pub(crate) async fn name_target(client: &Client, service: &Service, to: Option<u64>) -> Result<(), Fail> {
-    let (revisions, previous) = revisions(client, &service.id.to_string()).await?;
+pub(crate) async fn name_target(client: &Client, service: &Service, to: Option<u64>) {
+    // A line for display must not keep an operator from going back.
+    let Ok((revisions, previous)) = revisions(client, &service.id.to_string()).await else {
+        return;
+    };
     let number = to.unwrap_or(previous);
     let kept = revisions.iter().find(|r| r.number == number).map(|r| &r.spec);
     if let Some(spec) = kept
@@ -57,7 +60,6 @@ pub(crate) async fn name_target(client: &Client, service: &Service, to: Option<u
     {
         render::progress(&client::status::rollback_target(service, number, spec));
     }
-    Ok(())
 }
 
 pub(crate) async fn history(client: &Client, args: &HistoryArgs) -> Result<(), Fail> {

@@ -17,11 +17,11 @@ use crate::client::{Client, Fail};
 use crate::command::budget::BudgetFlag;
 use crate::command::remove::remove_each;
 use crate::command::service_changes::{UpdateArgs, from_update};
-use crate::command::service_flags::{CreateArgs, Wait, from_create};
+use crate::command::service_flags::{CreateArgs, from_create};
 use crate::command::service_list::{SERVICE_FILTERS, TASK_FILTERS, ls, task_rows};
 use crate::command::{exec, job, logs, registry, revisions, status};
 use crate::pretty;
-use crate::progress::AwaitedChange;
+use crate::progress::{AwaitedChange, Wait};
 use crate::render::{self, InspectArgs, Inspected, ListArgs};
 
 /// Manage services
@@ -349,7 +349,7 @@ async fn steer(
 ) -> Result<UpdateReply, Fail> {
     let (found, mut reply) = (get(client, service).await?, UpdateReply::default());
     if steer == Steer::Abort && found.is_between_specs() {
-        super::revisions::name_target(client, &found, None).await?;
+        super::revisions::name_target(client, &found, None).await;
     }
     // A rollout that waits for the budget is not paused before its deadline.
     let is_active = found.update.as_ref().is_some_and(|u| u.state.is_active());
@@ -505,7 +505,7 @@ async fn roll_back(
         )));
     }
     let found = get(client, service).await?;
-    super::revisions::name_target(client, &found, to).await?;
+    super::revisions::name_target(client, &found, to).await;
     let reply = client
         .control()
         .rollback_service(RollbackServiceRequest {

@@ -19,6 +19,7 @@ use crate::command::given::set;
 use crate::command::job::JobArgs;
 use crate::command::network::pairs;
 use crate::command::service_access::AccessArgs;
+use crate::progress::Wait;
 use crate::render;
 
 /// Text below the help of a command that explains the formats of values.
@@ -74,31 +75,6 @@ const STRATEGY: &[(&str, PlacementStrategy)] = &[
 ];
 pub(crate) const USERNS: &[(&str, bool)] = &[("auto", true), ("host", false)];
 const REBALANCE: &[(&str, Rebalance)] = &[("never", Rebalance::Never), ("on-join", Rebalance::OnJoin)];
-
-// Options for waiting until services have converged.
-#[derive(clap::Args, Clone, Default)]
-pub(crate) struct Wait {
-    /// Exit immediately, without waiting until the service converges
-    #[arg(long, short)]
-    pub(crate) detach: bool,
-    /// Do not show progress
-    #[arg(long, short)]
-    pub(crate) quiet: bool,
-    /// Stop waiting after this time, such as 5m, and exit with code 4; the service goes on in the background [default: no limit]
-    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
-    pub(crate) timeout: Option<Duration>,
-}
-
-impl Wait {
-    /// A wait without lines of progress, for at most `timeout`.
-    pub(crate) fn quiet(timeout: Option<Duration>) -> Self {
-        Self {
-            detach: false,
-            quiet: true,
-            timeout,
-        }
-    }
-}
 
 // Options of both `service create` and `service update`. They have Docker's names and meaning where Docker has them.
 #[derive(clap::Args, Default)]

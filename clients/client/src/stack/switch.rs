@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use model::object::{Node, Service, Task};
 use model::spec::StackSpec;
 use model::task_state::TaskState;
-use proto::control::{Switch, SwitchServicesRequest};
+use proto::control::{Switch, SwitchServicesRequest, UpdateReply};
 use proto::host::ChangeContainerRequest;
 use proto::host::change_container_request::Change;
 use tonic::{Code, Status};
@@ -24,11 +24,13 @@ async fn switch<E: CallError>(
     services: &[String],
     switch: Switch,
 ) -> Result<Vec<String>, E> {
-    switch_with_copies(client, services, switch, None, None).await
+    Ok(switch_with_copies(client, services, switch, None, None)
+        .await?
+        .warnings)
 }
 
 /// Switches services. Those that start get the files of `copies`, from [`super::read_copies`]. `timeout` replaces the grace periods.
-/// Does not wait for their tasks.
+/// Does not wait for their tasks. The reply has all warnings.
 ///
 /// # Errors
 /// The manager refuses.
@@ -38,7 +40,7 @@ pub async fn switch_with_copies<E: CallError>(
     switch: Switch,
     timeout: Option<Duration>,
     copies: Option<&StackSpec>,
-) -> Result<Vec<String>, E> {
+) -> Result<UpdateReply, E> {
     let mut warnings = Vec::new();
     if matches!(switch, Switch::Start | Switch::Restart | Switch::RestartAlone) {
         warnings.extend(super::look::takeover::check_start(client, services).await?);
@@ -58,7 +60,9 @@ pub async fn switch_with_copies<E: CallError>(
     {
         reply = client.control().switch_services(request(None)).await;
     }
-    Ok([warnings, client.reply(reply).await?.warnings].concat())
+    let mut reply = client.reply(reply).await?;
+    reply.warnings.splice(..0, warnings);
+    Ok(reply)
 }
 
 /// Stops services with one request. The leader ends each before those that it depends on. Returns when their tasks have ended.
@@ -137,7 +141,9 @@ pub async fn stop_with<E: CallError>(
     for name in services {
         filters.push(format!("service={}", client.service(name).await?.id));
     }
-    let mut warnings = switch_with_copies(client, services, Switch::Stop, limit, None).await?;
+    let mut warnings = switch_with_copies(client, services, Switch::Stop, limit, None)
+        .await?
+        .warnings;
     if !signal.is_empty() {
         warnings.extend(hasten(client, &filters, signal).await?);
     }

@@ -43,7 +43,11 @@ pub(super) async fn stop(
 ) -> Result<Vec<String>, PageError> {
     fields.confirm_name(stack)?;
     let services = names(&members(daemon, stack).await?);
-    client::stack::switch_with_copies(daemon, &services, Switch::Stop, None, None).await
+    Ok(
+        client::stack::switch_with_copies(daemon, &services, Switch::Stop, None, None)
+            .await?
+            .warnings,
+    )
 }
 
 /// It also lists running services, because a stop may reach them before the form is sent.

@@ -8,7 +8,7 @@ use super::{Admitted, Refusal, RefusalKind, dependencies, hook_jobs, service};
 use crate::orchestrate::dependencies::{has_run, is_unhealthy, serves_upgrade_job};
 use crate::orchestrate::shortfall::{has_ended, has_failed_for_good};
 use crate::orchestrate::{has_reached_all_slots, is_paused_by_failure, job, only_restarts, revision};
-use crate::state::{Kind, Scratch, State, stack_of_service, stored_steps};
+use crate::state::{Kind, Scratch, State, deploy_records, stack_of_service, stored_steps};
 
 /// What a user does with a service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -87,6 +87,7 @@ pub(super) fn decide(
                 if let Some(stack) = stack_of_service(found).filter(|_| found.spec.one_off_of().is_none()) {
                     let why = format!("service {} was stopped", found.spec.name);
                     stored_steps::end(&mut scratch, stack, DeployResult::Superseded, &why);
+                    deploy_records::overtake(&mut scratch, stack, id, &why);
                 }
             }
             // An install whose hook was stopped has yet to run it.

@@ -14,6 +14,7 @@ use model::units::format_duration;
 use super::{Outcome, Part, ServiceReport};
 use crate::deploys::nodes::{self, NodeHold};
 use crate::deploys::{ServiceResult, unmet};
+use crate::network::routes::service_named;
 use crate::stacks::way_back::last_good;
 use crate::state::State;
 use crate::state::deploy_records::goes_back;
@@ -47,6 +48,7 @@ pub(super) fn of_part(state: &State, part: &Part<'_>, may_quote: bool, now: Time
         Some(_) | None => of_trouble(state, part, result, now),
     };
     let text = match outcome {
+        _ if part.is_replaced && view.service.is_stopped => format!("service {name} was stopped meanwhile"),
         _ if part.is_replaced => format!("service {name}: a later change has superseded this update"),
         Outcome::Succeeded if part.excused.is_some() => format!("Service {name} has started"),
         Outcome::Succeeded => of_success(part),
@@ -387,6 +389,12 @@ pub(super) fn next(
     };
     let or_back = back.map(|command| format!(", or go back with `rswarm {command}`"));
     let or_back = or_back.unwrap_or_default();
+    let stopped = unmet(state, service)
+        .filter_map(|on| service_named(state, &on.service))
+        .find(|other| other.is_stopped);
+    if let Some(other) = stopped.or(state.service(service.id).filter(|own| own.is_stopped)) {
+        return format!("`rswarm compose start` starts service {}", other.spec.name);
+    }
     let again = if deploy.is_some() {
         "repeat the command".to_owned()
     } else if service.spec.mode.is_job() {
@@ -397,7 +405,7 @@ pub(super) fn next(
     ) {
         "repeat the command".to_owned()
     } else if service.spec.task.life() == Life::Compose {
-        "run `rswarm up`".to_owned()
+        "run `rswarm compose start`".to_owned()
     } else {
         format!("run `rswarm service update --force {name}`")
     };

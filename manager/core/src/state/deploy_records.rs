@@ -11,9 +11,9 @@ use model::spec::{DependencyCondition, ServiceSpec, TaskSpec};
 use model::standing::ServiceView;
 use model::{ServiceId, Timestamp};
 
-use super::State;
 use super::crashes::still_crashes;
 use super::occasion::Occasion;
+use super::{Scratch, State};
 use crate::txn::Change;
 
 impl State {
@@ -280,6 +280,25 @@ pub(super) fn note_aside(record: &mut DeployRecord, changes: &[Change]) {
             );
         }
     }
+}
+
+/// Ends the deploys that still wait for a service which a user stops. Its new version may never have served.
+pub(crate) fn overtake(scratch: &mut Scratch, name: &str, service: ServiceId, why: &str) {
+    let waits = |record: &DeployRecord| {
+        matches!(record.result, DeployResult::Running | DeployResult::Paused)
+            && record.awaited.contains(&service)
+    };
+    let Some(known) = scratch
+        .stack(name)
+        .filter(|stack| stack.results.iter().any(waits))
+    else {
+        return;
+    };
+    let mut stack = (**known).clone();
+    for record in stack.results.iter_mut().filter(|record| waits(record)) {
+        record.close(DeployResult::Superseded, why.to_owned());
+    }
+    scratch.put(Object::Stack(stack.into()));
 }
 
 /// Gives the new result of a transaction to the revision `begun`, which the transaction continues. It awaits the services of both.

@@ -6,13 +6,12 @@ use client::stack::{self, CommandWords, FoundProject, Machine, NoMessages, Proje
 use model::job::RunState;
 use model::object::Object;
 use model::spec::{Dependency, DependencyCondition, Life, ServiceMode, ServiceSpec};
-use proto::control::{Goal, Switch};
+use proto::control::{Goal, Switch, UpdateReply};
 use proto::types::Kind;
 
 use super::deployed::{Deployed, Member};
 use crate::client::{Client, Fail};
-use crate::command::service_flags::Wait;
-use crate::progress::AwaitedChange;
+use crate::progress::{AwaitedChange, Wait};
 use crate::render;
 
 // The services that a command stops.
@@ -130,7 +129,7 @@ async fn switch(
     members: &[&Member],
     how: Switch,
     timeout: Option<Duration>,
-) -> Result<(), Fail> {
+) -> Result<UpdateReply, Fail> {
     let all = Vec::from_iter(
         project
             .choose(&[], false)?
@@ -138,8 +137,9 @@ async fn switch(
             .map(|member| member.service.clone()),
     );
     let copies = stack::read_copies(client, options, &all).await;
-    warn(&stack::switch_with_copies(client, &names(members), how, timeout, copies.as_ref()).await?);
-    Ok(())
+    let reply = stack::switch_with_copies(client, &names(members), how, timeout, copies.as_ref()).await?;
+    warn(&reply.warnings);
+    Ok(reply)
 }
 
 /// Returns the services with these keys. As in Compose, one that is not deployed is an error only if no files name it.
@@ -271,13 +271,16 @@ pub(super) async fn start(
     if members.is_empty() {
         return outcome(&missing, 0);
     }
-    switch(client, project, options, &members, Switch::Start, None).await?;
+    let reply = switch(client, project, options, &members, Switch::Start, None).await?;
     let limit = args
         .wait_timeout
         .filter(|seconds| *seconds > 0)
         .map(Duration::from_secs);
     let goal = if args.wait { Goal::Services } else { Goal::Start };
-    outcome(&missing, wait(client, project, &members, limit, goal).await?)
+    outcome(
+        &missing,
+        wait(client, project, &members, &reply, limit, goal).await?,
+    )
 }
 
 pub(super) async fn restart(
@@ -311,8 +314,8 @@ pub(super) async fn restart(
     if members.is_empty() {
         return outcome(&missing, 0);
     }
-    switch(client, project, options, &members, how, args.timeout()).await?;
-    let code = wait(client, project, &members, None, Goal::Start).await?;
+    let reply = switch(client, project, options, &members, how, args.timeout()).await?;
+    let code = wait(client, project, &members, &reply, None, Goal::Start).await?;
     outcome(&missing, code)
 }
 
@@ -353,11 +356,12 @@ async fn wait(
     client: &Client,
     project: &Deployed,
     members: &[&Member],
+    reply: &UpdateReply,
     limit: Option<Duration>,
     goal: Goal,
 ) -> Result<u8, Fail> {
     let members = without_earlier_failures(client, project, members).await?;
-    let change = AwaitedChange::last_of(members.iter().map(|member| member.service.id));
+    let change = AwaitedChange::of(members.iter().map(|member| member.service.id), reply);
     change.until(goal).wait(client, &Wait::quiet(limit)).await
 }
 

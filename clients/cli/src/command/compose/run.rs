@@ -17,13 +17,12 @@ use super::terminal::{is_at_terminal, on_by_default};
 use crate::client::{Client, Fail};
 use crate::command::container::attached::Attachment;
 use crate::command::container::job::{self, Follow};
-use crate::command::service_flags::Wait;
 use crate::command::stack::args::{ChangeArgs, DeployMode};
 use crate::command::stack::terminal::Terminal;
 use crate::command::up::UpOptions;
 use crate::locate::running_tasks;
 use crate::process_streams::View;
-use crate::progress::AwaitedChange;
+use crate::progress::{AwaitedChange, Wait};
 use crate::render;
 
 /// Longest wait for a node that can take the job. The managers may first have to learn where its volumes are.

@@ -13,7 +13,7 @@ use super::preview::{self, Output, PreviewArgs};
 use super::terminal::Terminal;
 use crate::client::{Client, Fail};
 use crate::command::budget::BudgetFlag;
-use crate::command::service_flags::Wait;
+use crate::progress::Wait;
 use crate::render;
 
 // The options that `stack deploy` and `up` share.

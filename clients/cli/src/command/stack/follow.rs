@@ -20,8 +20,7 @@ use serde_json::{Value, json};
 use super::follow_args::FollowArgs;
 use super::outcome::{self, Before};
 use crate::client::{Client, Fail};
-use crate::command::service_flags::Wait;
-use crate::progress::{AwaitedChange, TIMED_OUT};
+use crate::progress::{AwaitedChange, TIMED_OUT, Wait};
 use crate::render::{self, ListArgs};
 
 /// Time between two questions for the result of a poll.

@@ -11,7 +11,7 @@ use super::args::ManifestArgs;
 use crate::caller::Caller;
 use crate::client::Fail;
 use crate::command::network::pairs;
-use crate::command::service_flags::Wait;
+use crate::progress::Wait;
 
 /// Time between two polls, unless the user sets it.
 const INTERVAL: Duration = Duration::from_secs(60);

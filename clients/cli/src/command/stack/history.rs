@@ -15,7 +15,7 @@ use super::outcome::{self, Before};
 use super::preview::{self, CHANGES, Output, PreviewArgs};
 use crate::client::{Client, Fail};
 use crate::command::budget::BudgetFlag;
-use crate::command::service_flags::Wait;
+use crate::progress::Wait;
 use crate::render::{self, ListArgs};
 
 /// Maximum width of the column with changes, in characters.

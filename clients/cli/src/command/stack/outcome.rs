@@ -8,8 +8,7 @@ use proto::control::{AwaitResultRequest, Change, DeployStackReply, Goal, StackCh
 use proto::types::{Kind, Starts};
 
 use crate::client::{Client, Fail};
-use crate::command::service_flags::Wait;
-use crate::progress::AwaitedChange;
+use crate::progress::{AwaitedChange, Wait};
 use crate::render;
 
 /// The advice after a hook has ended an upgrade.

@@ -10,8 +10,7 @@ use proto::types::Kind;
 
 use super::outcome::{self, Before};
 use crate::client::{Client, Fail};
-use crate::command::service_flags::Wait;
-use crate::progress::{INTERRUPTED, TIMED_OUT};
+use crate::progress::{INTERRUPTED, TIMED_OUT, Wait};
 use crate::render;
 
 /// Longest wait for the leader to store a failure that the command has seen.
