@@ -169,7 +169,7 @@ fn of_parts(state: &State, parts: &[&Part<'_>]) -> Outcome {
     ended.max().unwrap_or(Outcome::Succeeded)
 }
 
-/// The outcome of an atomic deploy that has gone back, and what the way back adds to its cause.
+/// The outcome of an atomic deploy that has gone back, and why the way back has failed, if it has.
 fn of_way_back(stack: &Stack, record: &DeployRecord) -> (Outcome, String) {
     let last = record.way_back.last();
     for back in record.way_back.iter().filter_map(|number| stack.result(*number)) {
@@ -184,8 +184,7 @@ fn of_way_back(stack: &Stack, record: &DeployRecord) -> (Outcome, String) {
         };
         return (Outcome::Failed, format!("the rollback {end} ({})", back.cause));
     }
-    let text = format!("the rollback of stack {} has succeeded", stack.name);
-    (Outcome::RolledBack, text)
+    (Outcome::RolledBack, String::new())
 }
 
 /// The outcome of a change with the stored result `record`. `services` is the outcome of its services.
@@ -309,6 +308,11 @@ pub fn report(sight: Sight<'_>, change: &AwaitedChange, now: Timestamp) -> Repor
     );
     let records = records_of(sight, change, &services);
     let mut parts = parts_of(sight, change, &services, now);
+    for (_, record) in records.iter().filter(|(_, own)| !own.way_back.is_empty()) {
+        for part in &mut parts {
+            part.versions.has_caused_way_back = record.blamed == Some(part.view.service.id);
+        }
+    }
     if records.is_empty() {
         parts
             .iter_mut()

@@ -14,6 +14,8 @@ pub(super) struct Versions<'a> {
     since: Timestamp,
     /// The number and the spec before the change; absent: the service is new, or has had no new spec since.
     before: Option<(u64, &'a ServiceSpec)>,
+    /// Whether the stored result says that the stack has gone back because of this service. A job has no earlier specs to show that.
+    pub(super) has_caused_way_back: bool,
 }
 
 impl<'a> Versions<'a> {
@@ -27,6 +29,7 @@ impl<'a> Versions<'a> {
         Self {
             service,
             since,
+            has_caused_way_back: false,
             before: before.map(|revision| (revision.number, &*revision.spec)),
         }
     }
@@ -45,7 +48,8 @@ impl<'a> Versions<'a> {
         let has_returned = |(number, spec): (u64, &ServiceSpec)| {
             service.spec_version > number + 1 && spec.task.runs_like(&service.spec.task)
         };
-        self.is_later() && (goes_back(service) || self.before.is_some_and(has_returned))
+        self.has_caused_way_back
+            || (self.is_later() && (goes_back(service) || self.before.is_some_and(has_returned)))
     }
 
     /// Whether a later update has replaced the spec that the change has made. A restart replaces nothing.
@@ -74,6 +78,10 @@ impl<'a> Versions<'a> {
 
     /// The tasks whose fate belongs to the change.
     pub(super) fn own_tasks(&self, view: &ServiceView<'a>) -> Vec<&'a Task> {
+        if self.has_caused_way_back && self.before.is_none() {
+            let has_failed_since = |task: &&Task| task.meta.created_at >= self.since && has_failed(task);
+            return view.tasks.iter().copied().filter(has_failed_since).collect();
+        }
         let run = view.run().map(|run| run.iteration);
         let is_own = |task: &&Task| {
             let has_own_spec = (self.before).map_or_else(

@@ -28,11 +28,19 @@ const SERVING_MAX: usize = 3;
 pub(super) fn rank(part: &Part<'_>) -> u8 {
     match part.outcome() {
         Outcome::Failed if part.result == ServiceResult::Blocked => 1,
+        Outcome::RolledBack if !has_failed_itself(part) => 1,
         Outcome::Failed | Outcome::RolledBack | Outcome::Paused | Outcome::TimedOut => 0,
         Outcome::Running if part.result == ServiceResult::Works => 2,
         Outcome::Running => 3,
         Outcome::Succeeded => 4,
     }
+}
+
+/// Whether a service has gone back for its own failure, and not with its stack.
+fn has_failed_itself(part: &Part<'_>) -> bool {
+    let service = part.view.service;
+    part.versions.has_caused_way_back
+        || (goes_back(service) && !part.versions.own_tasks(&part.view).is_empty())
 }
 
 fn tasks(count: usize) -> String {
@@ -52,6 +60,7 @@ pub(super) fn of_part(state: &State, part: &Part<'_>, may_quote: bool, now: Time
         _ if part.is_replaced => format!("service {name}: a later change has superseded this update"),
         Outcome::Succeeded if part.excused.is_some() => format!("Service {name} has started"),
         Outcome::Succeeded => of_success(part),
+        Outcome::RolledBack if !has_failed_itself(part) => String::new(),
         Outcome::RolledBack => {
             let verdict = view.service.update.as_ref().map_or("", |update| &update.verdict);
             let why = match (may_quote, verdict) {

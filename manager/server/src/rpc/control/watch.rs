@@ -149,9 +149,8 @@ pub(super) fn start(
     let kinds = (request.kinds.iter().map(|kind| kind_of(*kind))).collect::<Result<_, _>>()?;
     let named = Some(&request.service).filter(|reference| !reference.is_empty());
     let named = named.map(|reference| service_named(sight, reference).map(|service| service.id));
-    let more = request.services.iter().map(|id| {
-        id.parse()
-            .map_err(|_| Status::invalid_argument(format!("{id} is not the ID of a service")))
+    let more = (request.services.iter()).map(|reference| {
+        (reference.parse()).or_else(|_| service_named(sight, reference).map(|service| service.id))
     });
     let wanted = WatchSelection {
         kinds,
