@@ -305,7 +305,16 @@ fn no_path_replaces_a_started_task_that_must_not_repeat() {
         sim.node_spec(1, |spec| spec.availability = model::object::Availability::Drain);
     }
     let rows: [(&str, Change); 5] = [
-        ("a drain", drain),
+        ("the deadline of a drain", |sim| {
+            sim.node_spec(1, |spec| {
+                spec.availability = model::object::Availability::Drain;
+                spec.drain = Some(model::object::Drain {
+                    order: model::spec::UpdateOrder::StartFirst,
+                    deadline: Some(Duration::from_secs(5)),
+                    deadline_at: None,
+                });
+            });
+        }),
         ("a drain of a node that is down", |sim| {
             set_status(sim, silent(NodeState::Down, 5, false));
             drain(sim);
