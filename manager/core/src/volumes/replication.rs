@@ -33,7 +33,7 @@ pub mod saved_secrets;
 
 use std::collections::BTreeSet;
 
-use model::object::{Activity, Availability, Listening, Object, Task, Volume};
+use model::object::{Activity, Availability, Listening, Object, Service, Task, Volume};
 use model::{NodeId, Timestamp, VolumeId};
 
 pub use assignments::{assignments, nodes_with_new_assignments};
@@ -221,14 +221,26 @@ pub fn concerns(state: &State, changes: &Changes) -> bool {
             t.lacks_node(),
             Listening::of(t).map(|ports| ports.declared.len()),
             t.status.state.is_terminal(),
+            (
+                t.is_watched,
+                t.status.has_outlived_watch,
+                t.has_broken_disk(),
+                t.is_surplus,
+            ),
         )
     };
+    // The budget waits for the watch of a new task only during its rollout.
+    let rollout = |s: &Service| (s.update.as_ref().map(|u| u.state), s.ignores_budget());
     changes
         .items
         .iter()
         .any(|change| match (&change.before, &change.after) {
             (Some(Object::Task(was)), Some(Object::Task(is))) if stage(was) == stage(is) => false,
-            (Some(Object::Service(was)), Some(Object::Service(is))) if was.spec == is.spec => false,
+            (Some(Object::Service(was)), Some(Object::Service(is)))
+                if was.spec == is.spec && rollout(was) == rollout(is) =>
+            {
+                false
+            }
             (before, after) => before.iter().chain(after).any(matters),
         })
 }
