@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use model::job::JobRun;
 use model::object::{Object, Service, Task};
-use model::spec::RestartCondition;
+use model::spec::{RestartCondition, ServiceMode};
 use model::task_state::{DesiredState, TaskState};
 
 use super::Seen;
@@ -92,7 +92,14 @@ fn bounds(seen: &Seen<'_>, service: &Service) -> Result<(), String> {
             "job {name}: {slot:?} (run, slot) completed {count} times, but each slot may complete only once a run"
         ));
     }
-    let most = service.spec.mode.concurrent().unwrap_or(u32::MAX) as usize;
+    // The completions are no limit, because the attempts of slots that are scaled away run to their end.
+    let most = match service.spec.mode {
+        ServiceMode::ReplicatedJob { max_concurrent, .. } if max_concurrent > 0 => max_concurrent as usize,
+        ServiceMode::ReplicatedJob { .. }
+        | ServiceMode::GlobalJob
+        | ServiceMode::Replicated { .. }
+        | ServiceMode::Global => usize::MAX,
+    };
     // Users may have reduced the limit. The running tasks continue, or the next plan ends them.
     let asked = (seen.before.service(service.id)).is_some_and(|s| s.spec.mode == service.spec.mode);
     let began = (seen.before.tasks_of_service(service.id))
