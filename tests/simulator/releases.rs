@@ -50,6 +50,17 @@ fn every_success_is_true() {
     }
 }
 
+/// A change of the generator gives these seeds other events.
+#[test]
+fn the_seeds_that_found_bugs_pass() {
+    for (seed, event) in [
+        (72, "a rollout finds no task to replace, beside a silent node"),
+        (155, "a task of the undone version is scaled away, and serves on"),
+    ] {
+        assert_eq!(run(seed, None).problem, None, "{event}");
+    }
+}
+
 fn assert_found(flaw: ResultFlaw, fact: &str) {
     let is_found = |seed: &u64| {
         let problem = run(*seed, Some(flaw)).problem;

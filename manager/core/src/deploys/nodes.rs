@@ -41,8 +41,13 @@ pub(crate) fn hold(state: &State, view: &ServiceView<'_>, now: Timestamp) -> Opt
         return Some(hold(node.id));
     }
     let is_awaited = |node: &Node| node.status.state == NodeState::Disconnected && is_recent(node);
-    // A rollout has waited for the nodes itself.
-    if view.rollout.is_some() || !state.nodes().any(|node| is_awaited(node)) {
+    // A rollout waits for the nodes itself. But one that finds no task to replace ends before its new tasks run.
+    let starts = view.tasks.iter().filter(|t| t.is_live()).map(|t| t.running_at);
+    let last_start = starts.max().flatten();
+    let has_waited = view
+        .rollout
+        .is_some_and(|update| update.completed_at >= last_start);
+    if has_waited || !state.nodes().any(|node| is_awaited(node)) {
         return None;
     }
     let unfinished = view.tasks.iter().filter(|t| !t.status.state.is_terminal());

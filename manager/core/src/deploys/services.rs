@@ -171,6 +171,9 @@ fn alone(state: &State, view: &ServiceView<'_>, patient_until: Timestamp, now: T
                 ServiceResult::Failed("it has not completed in time")
             }
         }
+        ServiceStanding::Running | ServiceStanding::Converged if has_outdated_surplus(state, view) => {
+            works_until_deadline
+        }
         ServiceStanding::Running | ServiceStanding::Converged => match nodes::hold(state, view, now) {
             Some(NodeHold::LacksTask) => works_until_deadline,
             Some(NodeHold::Awaited(_)) => ServiceResult::Works,
@@ -202,6 +205,20 @@ fn alone(state: &State, view: &ServiceView<'_>, patient_until: Timestamp, now: T
         | ServiceStanding::Skipped
         | ServiceStanding::Completed(_) => ServiceResult::Succeeded,
     }
+}
+
+/// Whether a task of another spec is scaled away, and may still get clients. No rollout waits for such a task.
+fn has_outdated_surplus(state: &State, view: &ServiceView<'_>) -> bool {
+    let is_heard = |t: &Task| {
+        t.node
+            .and_then(|id| state.node(id))
+            .is_some_and(|node| !node.status.is_silent())
+    };
+    let mut outdated = view
+        .tasks
+        .iter()
+        .filter(|t| t.is_surplus && !view.service.is_current(t));
+    outdated.any(|t| t.is_live() || (!t.status.state.is_terminal() && is_heard(t)))
 }
 
 /// Whether a scaling has added slots in which no task has run yet. Replicas that came with the update wait for its promotion.
