@@ -13,7 +13,7 @@ use super::nodes::{self, NodeHold};
 use crate::network::routes::service_named;
 use crate::orchestrate::{dependencies, is_paused_by_failure};
 use crate::state::State;
-use crate::state::deploy_records::still_migrates;
+use crate::state::deploy_records::{has_outdated_surplus, still_migrates};
 use crate::state::migrations::is_repeated_by_rollback;
 
 /// Longest wait for work that no progress deadline ends, such as a migration.
@@ -171,7 +171,7 @@ fn alone(state: &State, view: &ServiceView<'_>, patient_until: Timestamp, now: T
                 ServiceResult::Failed("it has not completed in time")
             }
         }
-        ServiceStanding::Running | ServiceStanding::Converged if has_outdated_surplus(state, view) => {
+        ServiceStanding::Running | ServiceStanding::Converged if has_outdated_surplus(state, service) => {
             works_until_deadline
         }
         ServiceStanding::Running | ServiceStanding::Converged => match nodes::hold(state, view, now) {
@@ -205,20 +205,6 @@ fn alone(state: &State, view: &ServiceView<'_>, patient_until: Timestamp, now: T
         | ServiceStanding::Skipped
         | ServiceStanding::Completed(_) => ServiceResult::Succeeded,
     }
-}
-
-/// Whether a task of another spec is scaled away, and may still get clients. No rollout waits for such a task.
-fn has_outdated_surplus(state: &State, view: &ServiceView<'_>) -> bool {
-    let is_heard = |t: &Task| {
-        t.node
-            .and_then(|id| state.node(id))
-            .is_some_and(|node| !node.status.is_silent())
-    };
-    let mut outdated = view
-        .tasks
-        .iter()
-        .filter(|t| t.is_surplus && !view.service.is_current(t));
-    outdated.any(|t| t.is_live() || (!t.status.state.is_terminal() && is_heard(t)))
 }
 
 /// Whether a scaling has added slots in which no task has run yet. Replicas that came with the update wait for its promotion.

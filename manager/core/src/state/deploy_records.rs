@@ -43,6 +43,20 @@ pub(crate) fn still_migrates(state: &State, service: &Service) -> bool {
         && state.tasks_of_service(service.id).any(|t| t.is_live())
 }
 
+/// Whether a task of another spec is scaled away, and may still get clients. No rollout waits for such a task.
+pub(crate) fn has_outdated_surplus(state: &State, service: &Service) -> bool {
+    state.tasks_of_service(service.id).any(|t| {
+        let is_heard = || {
+            t.node
+                .and_then(|id| state.node(id))
+                .is_some_and(|node| !node.status.is_silent())
+        };
+        t.is_surplus
+            && !service.is_current(t)
+            && (t.is_live() || (!t.status.state.is_terminal() && is_heard()))
+    })
+}
+
 /// Whether an open deploy is a success. A failed service is not healed by its stop.
 pub(crate) fn has_succeeded(state: &State, stack: &Stack, record: &DeployRecord, now: Timestamp) -> bool {
     let mut services = record.awaited.iter().filter_map(|id| state.service(*id));
@@ -52,7 +66,10 @@ pub(crate) fn has_succeeded(state: &State, stack: &Stack, record: &DeployRecord,
             let at = state.view_since(service, record.started_at).succeeds_at();
             let may_have_failed =
                 (record.blamed).map_or(record.result == DeployResult::Failed, |id| id == service.id);
-            at.is_some_and(|at| at <= now) && !still_migrates(state, service) && !(is_off && may_have_failed)
+            at.is_some_and(|at| at <= now)
+                && !still_migrates(state, service)
+                && !has_outdated_surplus(state, service)
+                && !(is_off && may_have_failed)
         })
 }
 
