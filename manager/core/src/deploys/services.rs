@@ -13,7 +13,7 @@ use super::nodes::{self, NodeHold};
 use crate::network::routes::service_named;
 use crate::orchestrate::{dependencies, is_paused_by_failure};
 use crate::state::State;
-use crate::state::deploy_records::still_migrates;
+use crate::state::deploy_records::{has_outdated_surplus, still_migrates};
 use crate::state::migrations::is_repeated_by_rollback;
 
 /// Longest wait for work that no progress deadline ends, such as a migration.
@@ -170,6 +170,9 @@ fn alone(state: &State, view: &ServiceView<'_>, patient_until: Timestamp, now: T
             } else {
                 ServiceResult::Failed("it has not completed in time")
             }
+        }
+        ServiceStanding::Running | ServiceStanding::Converged if has_outdated_surplus(state, service) => {
+            works_until_deadline
         }
         ServiceStanding::Running | ServiceStanding::Converged => match nodes::hold(state, view, now) {
             Some(NodeHold::LacksTask) => works_until_deadline,
