@@ -85,9 +85,13 @@ pub(crate) fn services_start_change_and_go_in_order(bed: &Bed) -> Outcome {
     fs::write(out.join("healthy"), "")?;
     let failed = "waits for st_migrate: service_completed_successfully, the last run failed";
     waits("st_app", 2, failed)?;
-    let said = bed.types(1, "service update --label-add a=b --timeout 1s st_app")?;
-    equal("waiting for what waits ends with", said.code, Some(4))?;
-    contains(&said.all(), failed)?;
+    let said = bed.types(1, "service update --label-add a=b st_app")?;
+    equal(
+        "a change behind the failed migration ends with",
+        said.code,
+        Some(1),
+    )?;
+    contains(&said.all(), "st_app waits in the background, because st_migrate")?;
     started("then the migration", 0, &["db 1", "migrate 1"])?;
 
     // One that works takes its place.
