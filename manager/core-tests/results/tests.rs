@@ -368,6 +368,20 @@ fn a_stop_before_the_new_version_serves_is_no_success() {
 }
 
 #[test]
+fn the_stop_of_a_service_that_has_succeeded_leaves_its_deploy_open() {
+    let mut sim = Sim::new(1);
+    deploy(&mut sim, vec![named("web", "unready"), named("worker", "one")]);
+    (0..10).for_each(|_| second(&mut sim));
+    sim.admit(admit::switch_services(
+        &sim.state,
+        &["shop_worker".into()],
+        admit::Switch::Stop,
+        sim.now,
+    ));
+    assert_eq!(last_record(&sim).result, DeployResult::Running);
+}
+
+#[test]
 fn a_reader_gets_no_words_of_tasks() {
     let mut sim = Sim::new(1);
     sim.create(spec("one", 1));

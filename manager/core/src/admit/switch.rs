@@ -87,7 +87,7 @@ pub(super) fn decide(
                 if let Some(stack) = stack_of_service(found).filter(|_| found.spec.one_off_of().is_none()) {
                     let why = format!("service {} was stopped", found.spec.name);
                     stored_steps::end(&mut scratch, stack, DeployResult::Superseded, &why);
-                    deploy_records::overtake(&mut scratch, stack, id, &why);
+                    deploy_records::overtake(&mut scratch, state, found, &why, now);
                 }
             }
             // An install whose hook was stopped has yet to run it.

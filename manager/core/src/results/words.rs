@@ -16,10 +16,10 @@ use crate::deploys::nodes::{self, NodeHold};
 use crate::deploys::{ServiceResult, unmet};
 use crate::network::routes::service_named;
 use crate::stacks::way_back::last_good;
-use crate::state::State;
 use crate::state::deploy_records::goes_back;
 use crate::state::migrations::is_job;
 use crate::state::volumes::host_name;
+use crate::state::{State, stack_of_service};
 
 /// Maximum number of services in the line about the versions that serve.
 const SERVING_MAX: usize = 3;
@@ -367,6 +367,16 @@ fn of_versions(part: &Part<'_>) -> String {
     }
 }
 
+/// The command that starts only this service, from any folder.
+fn start_command(service: &Service) -> String {
+    let name = &service.spec.name;
+    let key = |stack: &str| Some((stack.to_owned(), name.strip_prefix(stack)?.strip_prefix('_')?));
+    match stack_of_service(service).and_then(key) {
+        Some((stack, key)) => format!("compose -p {stack} start {key}"),
+        None => format!("service restart {name}"),
+    }
+}
+
 /// The command that comes next. `first` is the first service of the report, and `deploy` the result of a whole deploy.
 pub(super) fn next(
     state: &State,
@@ -402,7 +412,11 @@ pub(super) fn next(
         .filter_map(|on| service_named(state, &on.service))
         .find(|other| other.is_stopped);
     if let Some(other) = stopped.or(state.service(service.id).filter(|own| own.is_stopped)) {
-        return format!("`rswarm compose start` starts service {}", other.spec.name);
+        return format!(
+            "start service {} with `rswarm {}`",
+            other.spec.name,
+            start_command(other)
+        );
     }
     let again = if deploy.is_some() {
         "repeat the command".to_owned()
@@ -414,7 +428,7 @@ pub(super) fn next(
     ) {
         "repeat the command".to_owned()
     } else if service.spec.task.life() == Life::Compose {
-        "run `rswarm compose start`".to_owned()
+        format!("run `rswarm {}`", start_command(service))
     } else {
         format!("run `rswarm service update --force {name}`")
     };

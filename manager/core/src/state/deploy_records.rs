@@ -299,12 +299,15 @@ pub(super) fn note_aside(record: &mut DeployRecord, changes: &[Change]) {
     }
 }
 
-/// Ends the deploys that still wait for a service which a user stops. Its new version may never have served.
-pub(crate) fn overtake(scratch: &mut Scratch, name: &str, service: ServiceId, why: &str) {
+/// Ends the deploys that still wait for a service which a user stops, because its new version may never have served. `before` is the
+/// state before the stop.
+pub(crate) fn overtake(scratch: &mut Scratch, before: &State, service: &Service, why: &str, now: Timestamp) {
     let waits = |record: &DeployRecord| {
         matches!(record.result, DeployResult::Running | DeployResult::Paused)
-            && record.awaited.contains(&service)
+            && record.awaited.contains(&service.id)
+            && (before.view_since(service, record.started_at).succeeds_at()).is_none_or(|at| at > now)
     };
+    let name = super::stack_of_service(service).unwrap_or_default();
     let Some(known) = scratch
         .stack(name)
         .filter(|stack| stack.results.iter().any(waits))

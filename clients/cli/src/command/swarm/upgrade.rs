@@ -195,11 +195,10 @@ async fn well_cluster(
         match members.and_then(|members| order::prove(&members, chosen).map(|()| members)) {
             Ok(members) => return Ok(members),
             Err(why) if Instant::now() >= deadline => {
-                if let Ok(Some(step)) = late_managers(client).await {
-                    return Err(Fail::new(format!("{why}: {step}")));
-                }
+                let step = late_managers(client).await.ok().flatten();
+                let step = step.map(|own| format!("{own}. Otherwise, ")).unwrap_or_default();
                 return Err(Fail::new(format!(
-                    "{why}: bring all nodes back (a locked manager needs `rswarm swarm unlock`), remove lost ones, or name the nodes to upgrade. If a daemon does not start after an upgrade, and the state is not converted, replace its program by the file with the ending .previous beside it"
+                    "{why}: {step}bring all nodes back (a locked manager needs `rswarm swarm unlock`), remove lost ones, or name the nodes to upgrade. If a daemon does not start after an upgrade, and the state is not converted, replace its program by the file with the ending .previous beside it"
                 )));
             }
             Err(_) => sleep(PAUSE).await,
