@@ -382,6 +382,17 @@ fn the_stop_of_a_service_that_has_succeeded_leaves_its_deploy_open() {
 }
 
 #[test]
+fn the_version_before_two_failed_deploys_is_an_earlier_one() {
+    let mut sim = with_shop();
+    for (migration, app) in [("crash", "two"), ("broken", "three")] {
+        let own = deploy(&mut sim, shop(migration, app));
+        let end = wait(&mut sim, &own, 40);
+        assert_eq!(end.serving, "shop_app has 1 task of the earlier version (one)", "{app}");
+        assert!(end.next.contains("service update --force shop_migrate"), "{end:?}");
+    }
+}
+
+#[test]
 fn a_reader_gets_no_words_of_tasks() {
     let mut sim = Sim::new(1);
     sim.create(spec("one", 1));

@@ -310,6 +310,7 @@ pub fn report(sight: Sight<'_>, change: &AwaitedChange, now: Timestamp) -> Repor
     let mut parts = parts_of(sight, change, &services, now);
     for (_, record) in records.iter().filter(|(_, own)| !own.way_back.is_empty()) {
         for part in &mut parts {
+            part.versions.is_stack_undone = true;
             part.versions.has_caused_way_back = record.blamed == Some(part.view.service.id);
         }
     }

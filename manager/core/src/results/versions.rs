@@ -14,7 +14,9 @@ pub(super) struct Versions<'a> {
     since: Timestamp,
     /// The number and the spec before the change; absent: the service is new, or has had no new spec since.
     before: Option<(u64, &'a ServiceSpec)>,
-    /// Whether the stored result says that the stack has gone back because of this service. A job has no earlier specs to show that.
+    /// Whether the stored result says that the stack has gone back.
+    pub(super) is_stack_undone: bool,
+    /// Whether it has gone back because of this service. A job has no earlier specs to show that.
     pub(super) has_caused_way_back: bool,
 }
 
@@ -29,6 +31,7 @@ impl<'a> Versions<'a> {
         Self {
             service,
             since,
+            is_stack_undone: false,
             has_caused_way_back: false,
             before: before.map(|revision| (revision.number, &*revision.spec)),
         }
@@ -44,12 +47,11 @@ impl<'a> Versions<'a> {
 
     /// Whether the service has gone back from the spec of the change.
     pub(super) fn is_undone(&self) -> bool {
-        let service = self.service;
         let has_returned = |(number, spec): (u64, &ServiceSpec)| {
-            service.spec_version > number + 1 && spec.task.runs_like(&service.spec.task)
+            self.service.spec_version > number + 1 && spec.task.runs_like(&self.service.spec.task)
         };
-        self.has_caused_way_back
-            || (self.is_later() && (goes_back(service) || self.before.is_some_and(has_returned)))
+        let has_gone_back = self.is_stack_undone || goes_back(self.service) || self.before.is_some_and(has_returned);
+        self.has_caused_way_back || (self.is_later() && has_gone_back)
     }
 
     /// Whether a later update has replaced the spec that the change has made. A restart replaces nothing.
@@ -70,10 +72,7 @@ impl<'a> Versions<'a> {
 
     /// Whether a task has the version that the change asks for.
     pub(super) fn is_new(&self, task: &Task) -> bool {
-        (self.before).map_or_else(
-            || self.service.is_current(task),
-            |(_, spec)| !task.spec.runs_like(&spec.task),
-        )
+        self.service.is_current(task) != self.is_undone()
     }
 
     /// The tasks whose fate belongs to the change.

@@ -201,8 +201,9 @@ fn of_trouble(state: &State, part: &Part<'_>, result: ServiceResult, now: Timest
         let login = (service.login_moves.first()).and_then(|moving| LoginAddress::parse(&moving.url));
         return match (unmet(state, service).next(), login) {
             (Some(on), _) => format!(
-                "service {name} waits in the background, because {} does not reach {}",
+                "service {name} waits in the background, because {} {} {}",
                 on.service,
+                if result == ServiceResult::Blocked { "does not reach" } else { "has yet to reach" },
                 on.condition.as_str()
             ),
             (None, Some(login)) => format!(
@@ -432,6 +433,11 @@ pub(super) fn next(
     } else {
         format!("run `rswarm service update --force {name}`")
     };
+    // Neither a repeated `stack deploy` nor `service resume` runs it again.
+    let is_ended_migration = service.job.is_none()
+        && service.spec.task.life() == Life::Swarm
+        && is_job(state, service)
+        && !part.view.tasks.iter().any(|task| task.is_live());
     match part.outcome() {
         _ if part.is_replaced => format!("`rswarm service history {name}` shows the later change"),
         Outcome::Running | Outcome::Succeeded => {
@@ -442,6 +448,9 @@ pub(super) fn next(
         }
         Outcome::RolledBack => {
             format!("correct the cause and {again}; `rswarm service ps {name}` shows the failed tasks")
+        }
+        Outcome::Paused | Outcome::Failed if is_ended_migration => {
+            format!("deploy a corrected version, or try again with `rswarm service update --force {name}`{or_back}")
         }
         Outcome::Paused | Outcome::TimedOut if matches!(standing, ServiceStanding::Paused(_)) => {
             format!("deploy a corrected version, or try again with `rswarm service resume {name}`{or_back}")
