@@ -393,6 +393,19 @@ fn the_version_before_two_failed_deploys_is_an_earlier_one() {
 }
 
 #[test]
+fn a_migration_that_is_rolled_back_does_not_release_the_new_application() {
+    let (mut sim, mut services) = (with_shop(), shop("crash", "two"));
+    services[0].update.failure_action = FailureAction::Rollback;
+    let own = deploy(&mut sim, services);
+    let end = wait(&mut sim, &own, 40);
+    assert_eq!((end.outcome, &*end.serving), (RolledBack, "shop_app has 1 task of the earlier version (one)"));
+    (0..15).for_each(|_| second(&mut sim));
+    assert!(sim.tasks("shop_app").iter().all(|task| task.spec.container.image == "one"));
+    let own = deploy(&mut sim, shop("fates:exit", "two"));
+    assert_eq!(wait(&mut sim, &own, 40).outcome, Succeeded);
+}
+
+#[test]
 fn a_reader_gets_no_words_of_tasks() {
     let mut sim = Sim::new(1);
     sim.create(spec("one", 1));

@@ -118,7 +118,7 @@ fn is_held(state: &State, service: &Service) -> bool {
 pub(crate) fn unmet<'a>(state: &'a State, service: &'a Service) -> impl Iterator<Item = &'a Dependency> {
     let waits = is_held(state, service);
     (service.spec.task.depends_on.iter())
-        .filter(move |on| waits && !on.optional && !dependencies::holds(state, on))
+        .filter(move |on| waits && !on.optional && (!dependencies::holds(state, on) || dependencies::is_undone(state, service, on)))
 }
 
 /// Whether a service waits, also through others, for one that needs a user to meet its condition.
@@ -137,7 +137,7 @@ fn is_blocked(state: &State, view: &ServiceView<'_>, patient_until: Timestamp, n
             let lacks_check = |t: &Task| t.is_live() && t.check_standing() == CheckStanding::StillMissing;
             let is_never_healthy = dependency.condition == DependencyCondition::Healthy
                 && (theirs.is_done() || theirs.current().any(lacks_check));
-            if other.is_stopped || is_never_healthy {
+            if other.is_stopped || is_never_healthy || dependencies::is_undone(state, service, dependency) {
                 return true;
             }
             if seen.insert(other.id) {

@@ -19,6 +19,7 @@ use model::task_state::{DesiredState, TaskState};
 use super::kept_files::{self, has_same_container, only_restarts};
 use super::restart::{Restart, ended_by_itself, restart_after};
 use super::{begun, by_slot, node};
+use crate::state::deploy_records::goes_back;
 use crate::state::migrations::{
     self, has_outdated_attempt, is_repeated_by_rollback, served_job, wait_for_attempt,
 };
@@ -326,7 +327,18 @@ fn check_rollout(state: &State, service: &Service) -> Result<Vec<Key>, String> {
         return check_start(state, service.id, spec);
     }
     check_not_changing(state, spec, Service::is_between_specs)?;
+    if let Some(dependency) = spec.depends_on.iter().find(|on| is_undone(state, service, on)) {
+        return Err(waits_for(dependency, "rolled back", "so deploy it again, or roll this service back too"));
+    }
     check_all(state, &spec.depends_on)
+}
+
+/// Whether a migration has gone back since a service that awaits it got its present spec. Its earlier version does not count for that spec.
+pub(crate) fn is_undone(state: &State, service: &Service, dependency: &Dependency) -> bool {
+    let made_at = |own: &Service| own.origin.as_ref().map(|origin| origin.at);
+    dependency.condition == DependencyCondition::Completed
+        && !dependency.optional
+        && named(state, &dependency.service).is_some_and(|job| goes_back(job) && made_at(job) > made_at(service))
 }
 
 /// The service of a dependency, if a change of it is worth waiting for. `changes` tells whether a service is being changed.
