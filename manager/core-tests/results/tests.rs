@@ -406,6 +406,17 @@ fn a_migration_that_is_rolled_back_does_not_release_the_new_application() {
 }
 
 #[test]
+fn a_scaling_down_ends_when_the_removed_tasks_have_stopped() {
+    let mut sim = Sim::new(1);
+    sim.create(spec("one", 2));
+    sim.dead.insert(model::NodeId(1));
+    let own = scale(&mut sim, "web", 1);
+    assert_eq!(wait(&mut sim, &own, 10).outcome, Running);
+    sim.dead.clear();
+    assert_eq!(wait(&mut sim, &own, 3).outcome, Succeeded);
+}
+
+#[test]
 fn a_reader_gets_no_words_of_tasks() {
     let mut sim = Sim::new(1);
     sim.create(spec("one", 1));

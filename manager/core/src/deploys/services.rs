@@ -7,7 +7,7 @@ use model::Timestamp;
 use model::object::{CheckStanding, Service, Task, UpdateState};
 use model::spec::{Dependency, DependencyCondition};
 use model::standing::{ServiceFault, ServiceStanding, ServiceView};
-use model::task_state::DesiredState;
+use model::task_state::{DesiredState, TaskState};
 
 use super::nodes::{self, NodeHold};
 use crate::network::routes::service_named;
@@ -174,6 +174,14 @@ fn alone(state: &State, view: &ServiceView<'_>, patient_until: Timestamp, now: T
         ServiceStanding::Running | ServiceStanding::Converged if has_outdated_surplus(state, service) => {
             works_until_deadline
         }
+        ServiceStanding::Running | ServiceStanding::Converged if stop_of_removed(state, view).is_some() => {
+            let limit = stop_of_removed(state, view).unwrap_or_default();
+            if deadline.is_zero() || now < tried + deadline + limit {
+                ServiceResult::Works
+            } else {
+                ServiceResult::Failed("a task that is scaled away has not stopped")
+            }
+        }
         ServiceStanding::Running | ServiceStanding::Converged => match nodes::hold(state, view, now) {
             Some(NodeHold::LacksTask) => works_until_deadline,
             Some(NodeHold::Awaited(_)) => ServiceResult::Works,
@@ -205,6 +213,13 @@ fn alone(state: &State, view: &ServiceView<'_>, patient_until: Timestamp, now: T
         | ServiceStanding::Skipped
         | ServiceStanding::Completed(_) => ServiceResult::Succeeded,
     }
+}
+
+/// The longest time that the removed tasks which still run may take to stop; `None` if none runs on a node that answers.
+fn stop_of_removed(state: &State, view: &ServiceView<'_>) -> Option<Duration> {
+    let is_heard = |t: &Task| t.node.and_then(|id| state.node(id)).is_some_and(|node| !node.status.is_silent());
+    let is_left = |t: &&&Task| t.desired == DesiredState::Remove && t.status.state == TaskState::Running && is_heard(t);
+    view.tasks.iter().filter(is_left).map(|t| t.stop_limit()).max()
 }
 
 /// Whether a scaling has added slots in which no task has run yet. Replicas that came with the update wait for its promotion.
