@@ -387,8 +387,14 @@ fn the_version_before_two_failed_deploys_is_an_earlier_one() {
     for (migration, app) in [("crash", "two"), ("broken", "three")] {
         let own = deploy(&mut sim, shop(migration, app));
         let end = wait(&mut sim, &own, 40);
-        assert_eq!(end.serving, "shop_app has 1 task of the earlier version (one)", "{app}");
-        assert!(end.next.contains("service update --force shop_migrate"), "{end:?}");
+        assert_eq!(
+            end.serving, "shop_app has 1 task of the earlier version (one)",
+            "{app}"
+        );
+        assert!(
+            end.next.contains("service update --force shop_migrate"),
+            "{end:?}"
+        );
     }
 }
 
@@ -398,9 +404,16 @@ fn a_migration_that_is_rolled_back_does_not_release_the_new_application() {
     services[0].update.failure_action = FailureAction::Rollback;
     let own = deploy(&mut sim, services);
     let end = wait(&mut sim, &own, 40);
-    assert_eq!((end.outcome, &*end.serving), (RolledBack, "shop_app has 1 task of the earlier version (one)"));
+    assert_eq!(
+        (end.outcome, &*end.serving),
+        (RolledBack, "shop_app has 1 task of the earlier version (one)")
+    );
     (0..15).for_each(|_| second(&mut sim));
-    assert!(sim.tasks("shop_app").iter().all(|task| task.spec.container.image == "one"));
+    assert!(
+        sim.tasks("shop_app")
+            .iter()
+            .all(|task| task.spec.container.image == "one")
+    );
     let own = deploy(&mut sim, shop("fates:exit", "two"));
     assert_eq!(wait(&mut sim, &own, 40).outcome, Succeeded);
 }

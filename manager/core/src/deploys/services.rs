@@ -117,8 +117,11 @@ fn is_held(state: &State, service: &Service) -> bool {
 /// The required dependencies for which a service waits.
 pub(crate) fn unmet<'a>(state: &'a State, service: &'a Service) -> impl Iterator<Item = &'a Dependency> {
     let waits = is_held(state, service);
-    (service.spec.task.depends_on.iter())
-        .filter(move |on| waits && !on.optional && (!dependencies::holds(state, on) || dependencies::is_undone(state, service, on)))
+    (service.spec.task.depends_on.iter()).filter(move |on| {
+        waits
+            && !on.optional
+            && (!dependencies::holds(state, on) || dependencies::is_undone(state, service, on))
+    })
 }
 
 /// Whether a service waits, also through others, for one that needs a user to meet its condition.
@@ -217,8 +220,13 @@ fn alone(state: &State, view: &ServiceView<'_>, patient_until: Timestamp, now: T
 
 /// The longest time that the removed tasks which still run may take to stop; `None` if none runs on a node that answers.
 fn stop_of_removed(state: &State, view: &ServiceView<'_>) -> Option<Duration> {
-    let is_heard = |t: &Task| t.node.and_then(|id| state.node(id)).is_some_and(|node| !node.status.is_silent());
-    let is_left = |t: &&&Task| t.desired == DesiredState::Remove && t.status.state == TaskState::Running && is_heard(t);
+    let is_heard = |t: &Task| {
+        t.node
+            .and_then(|id| state.node(id))
+            .is_some_and(|node| !node.status.is_silent())
+    };
+    let is_left =
+        |t: &&&Task| t.desired == DesiredState::Remove && t.status.state == TaskState::Running && is_heard(t);
     view.tasks.iter().filter(is_left).map(|t| t.stop_limit()).max()
 }
 

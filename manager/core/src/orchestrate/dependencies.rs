@@ -328,7 +328,11 @@ fn check_rollout(state: &State, service: &Service) -> Result<Vec<Key>, String> {
     }
     check_not_changing(state, spec, Service::is_between_specs)?;
     if let Some(dependency) = spec.depends_on.iter().find(|on| is_undone(state, service, on)) {
-        return Err(waits_for(dependency, "rolled back", "so deploy it again, or roll this service back too"));
+        return Err(waits_for(
+            dependency,
+            "rolled back",
+            "so deploy it again, or roll this service back too",
+        ));
     }
     check_all(state, &spec.depends_on)
 }
@@ -338,7 +342,8 @@ pub(crate) fn is_undone(state: &State, service: &Service, dependency: &Dependenc
     let made_at = |own: &Service| own.origin.as_ref().map(|origin| origin.at);
     dependency.condition == DependencyCondition::Completed
         && !dependency.optional
-        && named(state, &dependency.service).is_some_and(|job| goes_back(job) && made_at(job) > made_at(service))
+        && named(state, &dependency.service)
+            .is_some_and(|job| goes_back(job) && made_at(job) > made_at(service))
 }
 
 /// The service of a dependency, if a change of it is worth waiting for. `changes` tells whether a service is being changed.

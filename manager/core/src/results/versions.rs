@@ -50,7 +50,8 @@ impl<'a> Versions<'a> {
         let has_returned = |(number, spec): (u64, &ServiceSpec)| {
             self.service.spec_version > number + 1 && spec.task.runs_like(&self.service.spec.task)
         };
-        let has_gone_back = self.is_stack_undone || goes_back(self.service) || self.before.is_some_and(has_returned);
+        let has_gone_back =
+            self.is_stack_undone || goes_back(self.service) || self.before.is_some_and(has_returned);
         self.has_caused_way_back || (self.is_later() && has_gone_back)
     }
 

@@ -203,7 +203,11 @@ fn of_trouble(state: &State, part: &Part<'_>, result: ServiceResult, now: Timest
             (Some(on), _) => format!(
                 "service {name} waits in the background, because {} {} {}",
                 on.service,
-                if result == ServiceResult::Blocked { "does not reach" } else { "has yet to reach" },
+                if result == ServiceResult::Blocked {
+                    "does not reach"
+                } else {
+                    "has yet to reach"
+                },
                 on.condition.as_str()
             ),
             (None, Some(login)) => format!(
@@ -450,7 +454,9 @@ pub(super) fn next(
             format!("correct the cause and {again}; `rswarm service ps {name}` shows the failed tasks")
         }
         Outcome::Paused | Outcome::Failed if is_ended_migration => {
-            format!("deploy a corrected version, or try again with `rswarm service update --force {name}`{or_back}")
+            format!(
+                "deploy a corrected version, or try again with `rswarm service update --force {name}`{or_back}"
+            )
         }
         Outcome::Paused | Outcome::TimedOut if matches!(standing, ServiceStanding::Paused(_)) => {
             format!("deploy a corrected version, or try again with `rswarm service resume {name}`{or_back}")
