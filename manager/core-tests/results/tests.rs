@@ -414,7 +414,9 @@ fn a_migration_that_is_rolled_back_does_not_release_the_new_application() {
             .iter()
             .all(|task| task.spec.container.image == "one")
     );
-    let own = deploy(&mut sim, shop("fates:exit", "two"));
+    let mut mended = shop("exit", "two");
+    mended[0].task.container.env = vec!["RELEASE=2".into()];
+    let own = deploy(&mut sim, mended);
     assert_eq!(wait(&mut sim, &own, 40).outcome, Succeeded);
 }
 
