@@ -427,8 +427,25 @@ fn a_scaling_down_ends_when_the_removed_tasks_have_stopped() {
     sim.dead.insert(model::NodeId(1));
     let own = scale(&mut sim, "web", 1);
     assert_eq!(wait(&mut sim, &own, 10).outcome, Running);
+    sim.now = sim.now + Duration::from_secs(90);
+    assert_eq!(ask(&sim, &own).outcome, manager_core::results::Outcome::TimedOut);
     sim.dead.clear();
-    assert_eq!(wait(&mut sim, &own, 3).outcome, Succeeded);
+    second(&mut sim);
+    assert_eq!(ask(&sim, &own).outcome, Succeeded);
+}
+
+#[test]
+fn the_stop_of_a_running_migration_is_no_success() {
+    let mut sim = with_shop();
+    let own = deploy(&mut sim, shop("endless", "one"));
+    assert_eq!(wait(&mut sim, &own, 15).outcome, Running);
+    sim.admit(admit::switch_services(
+        &sim.state,
+        &["shop_migrate".into()],
+        admit::Switch::Stop,
+        sim.now,
+    ));
+    assert_eq!(wait(&mut sim, &own, 5).outcome, Failed);
 }
 
 #[test]

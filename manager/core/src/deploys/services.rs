@@ -178,8 +178,7 @@ fn alone(state: &State, view: &ServiceView<'_>, patient_until: Timestamp, now: T
             works_until_deadline
         }
         ServiceStanding::Running | ServiceStanding::Converged if stop_of_removed(state, view).is_some() => {
-            let limit = stop_of_removed(state, view).unwrap_or_default();
-            if deadline.is_zero() || now < tried + deadline + limit {
+            if stop_of_removed(state, view) > Some(now) {
                 ServiceResult::Works
             } else {
                 ServiceResult::Failed("a task that is scaled away has not stopped")
@@ -218,8 +217,8 @@ fn alone(state: &State, view: &ServiceView<'_>, patient_until: Timestamp, now: T
     }
 }
 
-/// The longest time that the removed tasks which still run may take to stop; `None` if none runs on a node that answers.
-fn stop_of_removed(state: &State, view: &ServiceView<'_>) -> Option<Duration> {
+/// The time by which the removed tasks that still run should have stopped; `None` if none runs on a node that answers.
+fn stop_of_removed(state: &State, view: &ServiceView<'_>) -> Option<Timestamp> {
     let is_heard = |t: &Task| {
         t.node
             .and_then(|id| state.node(id))
@@ -227,7 +226,11 @@ fn stop_of_removed(state: &State, view: &ServiceView<'_>) -> Option<Duration> {
     };
     let is_left =
         |t: &&&Task| t.desired == DesiredState::Remove && t.status.state == TaskState::Running && is_heard(t);
-    view.tasks.iter().filter(is_left).map(|t| t.stop_limit()).max()
+    view.tasks
+        .iter()
+        .filter(is_left)
+        .map(|t| t.meta.updated_at + t.stop_limit())
+        .max()
 }
 
 /// Whether a scaling has added slots in which no task has run yet. Replicas that came with the update wait for its promotion.

@@ -305,7 +305,8 @@ pub(crate) fn overtake(scratch: &mut Scratch, before: &State, service: &Service,
     let waits = |record: &DeployRecord| {
         matches!(record.result, DeployResult::Running | DeployResult::Paused)
             && record.awaited.contains(&service.id)
-            && (before.view_since(service, record.started_at).succeeds_at()).is_none_or(|at| at > now)
+            && (still_migrates(before, service)
+                || (before.view_since(service, record.started_at).succeeds_at()).is_none_or(|at| at > now))
     };
     let name = super::stack_of_service(service).unwrap_or_default();
     let Some(known) = scratch
