@@ -66,10 +66,10 @@ pub(crate) fn has_succeeded(state: &State, stack: &Stack, record: &DeployRecord,
             let at = state.view_since(service, record.started_at).succeeds_at();
             let may_have_failed =
                 (record.blamed).map_or(record.result == DeployResult::Failed, |id| id == service.id);
-            at.is_some_and(|at| at <= now)
-                && !still_migrates(state, service)
-                && !has_outdated_surplus(state, service)
-                && !(is_off && may_have_failed)
+            let is_held = still_migrates(state, service)
+                || has_outdated_surplus(state, service)
+                || (is_off && may_have_failed);
+            !is_held && at.is_some_and(|at| at <= now)
         })
 }
 
