@@ -313,12 +313,7 @@ pub fn digest(pem: &str) -> String {
     let Ok(all) = certificates(pem, "certificate") else {
         return String::new();
     };
-    hex(ring::digest::digest(&ring::digest::SHA256, &all[0]).as_ref())
-}
-
-/// Converts bytes to hexadecimal digits.
-pub fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|b| format!("{b:02x}")).collect()
+    hex::encode(ring::digest::digest(&ring::digest::SHA256, &all[0]))
 }
 
 /// Parses the certificates of the authorities in a PEM text.

@@ -111,7 +111,7 @@ async fn verify(secret: Option<Vec<u8>>, headers: &HeaderMap, mut body: Body) ->
         sum.update(&data);
         standard.update(&data);
     }
-    let digits = Vec::from_iter(sum.sign().as_ref().iter().map(|byte| format!("{byte:02x}"))).concat();
+    let digits = hex::encode(sum.sign());
     // The time of this comparison does not depend on the place of a difference.
     let is_same =
         |given: &[u8], wanted: &[u8]| hmac::verify(&key, given, hmac::sign(&key, wanted).as_ref()).is_ok();

@@ -2,7 +2,7 @@
 
 use model::object::{Authority, JoinToken, NodeIdentity, NodeRole, Security};
 use model::{ClusterId, NodeId, Timestamp};
-use proto::identity::{self, NAME_MANAGER, UNIT_MANAGER, UNIT_WORKER, hex, name_of};
+use proto::identity::{self, NAME_MANAGER, UNIT_MANAGER, UNIT_WORKER, name_of};
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateSigningRequestParams, DnType, ExtendedKeyUsagePurpose,
     IsCa, Issuer, KeyPair, KeyUsagePurpose, PublicKeyData,
@@ -250,7 +250,7 @@ pub(crate) fn sign(
         .map_err(authority_error)?;
     Ok(IssuedCertificate {
         certificates: format!("{}{between}", certificate.pem()),
-        key: hex(digest(&SHA256, &key.subject_public_key_info()).as_ref()),
+        key: hex::encode(digest(&SHA256, &key.subject_public_key_info())),
         issuer: identity::digest(&authority.certificate),
         expires_at,
     })

@@ -11,8 +11,7 @@ pub const KEYS: &str = "dangling, driver, id, label, name, scope, type";
 
 /// The ID of `host` or `none`. No record contains these networks, so their IDs are their names in hexadecimal digits.
 pub fn predefined_id(name: &str) -> String {
-    let digits: String = name.bytes().map(|byte| format!("{byte:02x}")).collect();
-    format!("{digits:0<64}")
+    format!("{:0<64}", hex::encode(name))
 }
 
 /// The networks `host` and `none`.

@@ -1,6 +1,5 @@
 //! Computes SHA-256 digests, which identify layers, configs and build steps.
 
-use std::fmt::Write as _;
 use std::io::{self, Write};
 
 use ring::digest::{Context, SHA256};
@@ -25,7 +24,7 @@ impl Sha256 {
 
     /// Returns the digest as 64 lower-case hexadecimal digits.
     pub(crate) fn hex(self) -> String {
-        hex(self.bytes())
+        hex::encode(self.bytes())
     }
 
     /// Returns the digest in the form that images use: `sha256:` and 64 hexadecimal digits.
@@ -39,13 +38,6 @@ impl Sha256 {
         digest.update(bytes);
         digest
     }
-}
-
-fn hex(bytes: [u8; 32]) -> String {
-    bytes.iter().fold(String::new(), |mut text, byte| {
-        let _ = write!(text, "{byte:02x}");
-        text
-    })
 }
 
 /// Passes all written bytes on to `inner`, and computes their number and their digest.

@@ -284,8 +284,7 @@ impl ImageStore {
         fs::File::open(source)
             .and_then(|mut f| f.read_exact(&mut random))
             .map_err(at(source))?;
-        let name: String = random.iter().map(|b| format!("{b:02x}")).collect();
-        let path = tmp.join(name);
+        let path = tmp.join(hex::encode(random));
         fs::create_dir(&path).map_err(at(&path))?;
         Ok(ScratchFolder { path })
     }

@@ -96,7 +96,7 @@ impl ExecRegistry {
         let mut bytes = [0; 32];
         getrandom::fill(&mut bytes)
             .map_err(|e| Status::internal(format!("the kernel gives no random numbers: {e}")))?;
-        let id: String = bytes.iter().map(|b| format!("{b:02x}")).collect();
+        let id = hex::encode(bytes);
         let mut all = self.all.lock();
         all.retain(|_, exec| !exec.is_forgotten());
         if all.len() >= EXECS_MAX {

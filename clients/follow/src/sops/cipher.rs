@@ -105,14 +105,7 @@ impl ValueCipher {
 
     /// Returns the result if no value was changed, added, removed or moved.
     pub(super) fn verified<T>(self, result: T) -> Result<T, SopsError> {
-        let digits: Vec<String> = self
-            .seen
-            .finish()
-            .as_ref()
-            .iter()
-            .map(|byte| format!("{byte:02X}"))
-            .collect();
-        if digits.concat().into_bytes() == self.mac {
+        if hex::encode_upper(self.seen.finish()).into_bytes() == self.mac {
             Ok(result)
         } else {
             Err(Damaged)

@@ -96,8 +96,7 @@ fn hashes(config: &ProjectConfig, asked: &[String]) -> String {
     texts.retain(|(key, _)| asked.iter().any(|name| name == "*" || name == key));
     lines(texts.into_iter().map(|(key, text)| {
         let digest = ring::digest::digest(&ring::digest::SHA256, text.as_bytes());
-        let digits = Vec::from_iter(digest.as_ref().iter().map(|byte| format!("{byte:02x}")));
-        format!("{key} {}", digits.concat())
+        format!("{key} {}", hex::encode(digest))
     }))
 }
 

@@ -30,7 +30,7 @@ static RUN: LazyLock<String> = LazyLock::new(|| {
     let mut bytes = [0_u8; 8];
     let filled = SystemRandom::new().fill(&mut bytes);
     filled.expect("every supported kernel has getrandom");
-    proto::identity::hex(&bytes)
+    hex::encode(bytes)
 });
 
 // The options that go to `ssh`.

@@ -193,7 +193,7 @@ async fn digest(program: Option<&Path>) -> Result<String, Fail> {
     let mut digest = ring::digest::Context::new(&ring::digest::SHA256);
     loop {
         match file.read(&mut piece).await? {
-            0 => return Ok(proto::identity::hex(digest.finish().as_ref())),
+            0 => return Ok(hex::encode(digest.finish())),
             length => digest.update(&piece[..length]),
         }
     }

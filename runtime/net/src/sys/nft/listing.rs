@@ -238,10 +238,7 @@ impl Type {
             Self::Direction => ["original", "reply"][usize::from(first)].into(),
             Self::AddressClass if word() == u32::from(libc::RTN_LOCAL) => "local".into(),
             Self::AddressClass | Self::ConnectionState | Self::Number => word().to_string(),
-            Self::Bytes => {
-                let digits: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
-                format!("0x{digits}")
-            }
+            Self::Bytes => format!("0x{}", hex::encode(bytes)),
         }
     }
 }
