@@ -432,6 +432,11 @@ const ALL: &[(&str, Start, Scenario)] = &[
         failover::disk_of_the_leader_is_slow,
     ),
     (
+        "the leader's disk is full",
+        Start::Hosts(3),
+        failover::disk_of_the_leader_is_full,
+    ),
+    (
         "paused managers answer nothing stale",
         Start::Cluster(3, 0),
         failover::paused_managers_answer_nothing_stale,

@@ -1,10 +1,12 @@
 //! The leader is lost, cut off or paused: the others go on, and nothing is said that is not so.
 
 use std::collections::BTreeSet;
+use std::fs;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use hosts::Host;
+use rustix::mount::{MountFlags, UnmountFlags};
 
 use crate::bed::{Bed, Outcome, PATIENCE, contains, equal, fail, is, text_of, until, within};
 
@@ -467,4 +469,50 @@ pub(crate) fn disk_of_the_leader_is_slow(bed: &Bed) -> Outcome {
     }
     within("slow disk of a follower: the slowest write", slowest, UNDISTURBED)?;
     equal("terms since", position(bed, 2)?.0, term)
+}
+
+/// The leader's disk stays full until its log has used up the reserve. Another manager leads, and the full one still takes commands.
+pub(crate) fn disk_of_the_leader_is_full(bed: &Bed) -> Outcome {
+    let full = bed.host(1);
+    full.stop();
+    rustix::mount::mount("none", full.data(), "tmpfs", MountFlags::empty(), c"size=96m")?;
+    let outcome = fill_the_disk_of_the_leader(bed);
+    full.stop();
+    rustix::mount::unmount(full.data(), UnmountFlags::DETACH)?;
+    outcome
+}
+
+fn fill_the_disk_of_the_leader(bed: &Bed) -> Outcome {
+    let (full, page) = (bed.host(1), bed.hosts.dir().join("page"));
+    full.start()?;
+    bed.form(3, 0)?;
+    equal("the first leader", bed.leader()?.number, full.number)?;
+    let filler = full.data().join("filler");
+    let filled = std::io::copy(&mut std::io::repeat(1), &mut fs::File::create(&filler)?);
+    equal(
+        "the end",
+        filled.err().map(|e| e.kind()),
+        Some(std::io::ErrorKind::StorageFull),
+    )?;
+    fs::write(&page, vec![b'x'; 900_000])?;
+    // These configs are larger than the present segment of the log and the reserve together.
+    for number in 0..20 {
+        until("a leader with free space takes the config", PATIENCE, || {
+            let said = bed.types(2, &format!("config create page-{number} {}", page.display()))?;
+            Ok(said.ok().then_some(()).ok_or_else(|| said.all()))
+        })?;
+    }
+    let leader = bed.leader_by(2)?.map(|leader| leader.number);
+    equal("another manager leads", matches!(leader, Some(2 | 3)), true)?;
+    bed.status_is(1, "", 2, "disk")?;
+    bed.ok(1, "config rm page-0")?;
+    equal("the configs", bed.ok(2, "config ls -q")?.lines().count(), 19)?;
+    fs::remove_file(&filler)?;
+    // Without one of the others, the quorum needs the manager whose disk was full.
+    bed.host(3).stop();
+    until("the manager has caught up", PATIENCE, || {
+        let said = bed.types(1, "config rm page-1")?;
+        Ok(said.ok().then_some(()).ok_or_else(|| said.all()))
+    })?;
+    equal("the configs", bed.ok(1, "config ls -q")?.lines().count(), 18)
 }

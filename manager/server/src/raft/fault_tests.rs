@@ -454,6 +454,12 @@ async fn m19_a_manager_on_a_full_disk_reports_that_at_once_and_can_be_stopped() 
         config(id, vec![8; 900_000])
     };
     small.fill();
+    // The reserve could not take this entry, which would then hold up all others.
+    let refusal = log.propose(config(998, vec![8; 9 << 20])).await;
+    assert!(
+        matches!(refusal, Err(ProposeError::DiskFull { pending: false })),
+        "{refusal:?}"
+    );
     while log.propose(put()).await.is_ok() {}
     assert_eq!(*log.disk().borrow(), DiskState::OnReserve);
     // The reserve takes a command that adds nothing, and then the work that follows from it.

@@ -12,6 +12,7 @@ use proto::raft as w;
 use super::Log;
 use super::leader_transfer::transfer;
 use super::storage::disk_state::{DiskState, RETRY_WHEN_FULL};
+use super::storage::reserve;
 
 /// Time after which a leader with a full disk asks again for another leader.
 const TRANSFER_AGAIN: Duration = Duration::from_secs(6);
@@ -26,8 +27,12 @@ impl Log {
         self.disk_state() == DiskState::Full
     }
 
-    /// Whether the disk allows the proposal of this transaction.
-    pub(super) fn has_room_for(&self, txn: &Txn) -> bool {
+    /// Whether the disk allows the proposal of this transaction, whose entry has so many `bytes`.
+    pub(super) fn has_room_for(&self, txn: &Txn, bytes: usize) -> bool {
+        // An entry that waits for space holds up all later ones, also the command that would free it.
+        if !reserve::can_store(&self.dir, bytes as u64) {
+            return false;
+        }
         match self.disk_state() {
             DiskState::Ok => true,
             // A follower refuses for a better reason.
@@ -42,7 +47,7 @@ impl Log {
 
     /// Whether the disk allows the leader to write its plans.
     pub(crate) fn has_room_for_plans(&self) -> bool {
-        self.has_room_for(&Txn::default())
+        self.has_room_for(&Txn::default(), 0)
     }
 
     /// Waits until [`Self::has_room_for_plans`]. Returns false if the Raft log has stopped.

@@ -440,7 +440,7 @@ impl Log {
                 None => ProposeError::NotLeader { leader: None },
             });
         }
-        if !self.has_room_for(&txn) {
+        if !self.has_room_for(&txn, bytes.len()) {
             return Err(ProposeError::DiskFull { pending: false });
         }
         let mut disk = self.disk();

@@ -5,7 +5,7 @@
 pub(crate) mod log_store;
 mod log_writer;
 mod memory;
-mod reserve;
+pub(crate) mod reserve;
 pub(crate) mod segment;
 pub(crate) mod synced_mark;
 

@@ -5,6 +5,8 @@ use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 
+use super::segment::SEGMENT_BYTES;
+
 /// Path of the reserve in the folder of a log.
 pub(super) fn path_in(dir: &Path) -> PathBuf {
     dir.join("reserve")
@@ -17,8 +19,7 @@ pub(super) fn renew(dir: &Path, bytes: u64) -> io::Result<()> {
         return Ok(());
     }
     // An allocation that fails would take the last blocks from the tasks for a moment.
-    let disk = rustix::fs::statvfs(dir)?;
-    if disk.f_blocks > 0 && disk.f_bfree.saturating_mul(disk.f_frsize) < 2 * bytes {
+    if lacks_space(dir, 2 * bytes)? {
         return Err(io::ErrorKind::StorageFull.into());
     }
     let (mut temporary, file) = files::TemporaryFile::create(dir.join("reserve.seg.tmp"), files::PRIVATE)?;
@@ -26,6 +27,18 @@ pub(super) fn renew(dir: &Path, bytes: u64) -> io::Result<()> {
     file.set_len(bytes)?;
     file.sync_all()?;
     temporary.rename(&path_in(dir))
+}
+
+/// Whether the log in `dir` can store an entry of so many `bytes`. The reserve is for entries of at most half a segment, and a larger one
+/// needs free space for a segment of its own.
+pub(crate) fn can_store(dir: &Path, bytes: u64) -> bool {
+    bytes <= SEGMENT_BYTES / 2 || !matches!(lacks_space(dir, bytes + SEGMENT_BYTES), Ok(true))
+}
+
+/// Whether the disk has fewer free bytes than these. Some file systems report no size.
+fn lacks_space(dir: &Path, bytes: u64) -> io::Result<bool> {
+    let disk = rustix::fs::statvfs(dir)?;
+    Ok(disk.f_blocks > 0 && disk.f_bfree.saturating_mul(disk.f_frsize) < bytes)
 }
 
 /// Renames the reserve to `path`, and opens it. No block is free in between, so the program that fills the disk cannot take one.
