@@ -408,13 +408,16 @@ fn a_drain_moves_the_old_version_of_a_service_whose_migration_has_failed() {
 
 #[test]
 fn a_removed_database_outlasts_the_application_behind_its_finished_migration() {
-    for mode in &MODES {
+    for (mode, purge) in MODES.iter().flat_map(|mode| [(mode, false), (mode, true)]) {
         let mut sim = deployed(&shop(mode, ["db", "exit", "app"]));
         let db = started(&sim, "shop_db")[0].id;
         sim.dead.extend([model::NodeId(1), model::NodeId(2)]);
-        sim.admit(admit::remove_stacks(&sim.state, &["shop".into()]));
+        sim.admit(admit::take_down_stacks(&sim.state, &["shop".into()], purge, &[]));
         sim.run(5);
-        assert!(sim.state.task(db).is_some_and(|t| t.is_live()), "{mode:?}");
+        assert!(
+            sim.state.task(db).is_some_and(|t| t.is_live()),
+            "{mode:?} {purge}"
+        );
         // A later revision of the stack does not hide the order.
         let later = StackSpec {
             namespace: "shop".into(),

@@ -14,7 +14,8 @@ pub(super) fn check(state: &State) -> Result<(), String> {
     let is_needed = |task: &Task| {
         let unfinished = || state.tasks().filter(|t| !t.status.state.is_terminal());
         let of_services = state.services().map(|s| (&s.spec.name, &s.spec.task));
-        let specs = Vec::from_iter(of_services.chain(unfinished().map(|t| (&t.service_name, &*t.spec))));
+        let links = unfinished().chain(state.tasks().filter(removed));
+        let specs = Vec::from_iter(of_services.chain(links.map(|t| (&t.service_name, &*t.spec))));
         // The service of the task, and those that depend on it directly or through others.
         let mut names = BTreeSet::from([&task.service_name]);
         let on_them = |names: &BTreeSet<&String>, spec: &TaskSpec| {
@@ -25,7 +26,7 @@ pub(super) fn check(state: &State) -> Result<(), String> {
         {
             names.insert(name);
         }
-        task.has_started()
+        (task.has_started() || task.status.state.is_terminal())
             && unfinished()
                 .filter(removed)
                 .any(|t| t.service != task.service && names.contains(&t.service_name))

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use model::object::{Key, ObjectKind, Service, Task};
+use model::object::Task;
 use model::task_state::DesiredState;
 use model::{ServiceId, Timestamp};
 
@@ -14,28 +14,27 @@ use crate::state::{Scratch, State, stack_of_service};
 /// directly or through others. A kill, a job whose run the stop has ended, and the services in a circle wait for nothing.
 pub(crate) fn awaited(state: &State, id: ServiceId, now: Timestamp) -> Option<&Arc<Task>> {
     let own = state.service(id);
-    if own.is_some_and(|s| s.spec.mode.is_job() || s.stop_timeout.is_some_and(|t| t.grace.is_zero())) {
+    let ends_at_once =
+        own.is_some_and(|s| s.spec.mode.is_job() || s.stop_timeout.is_some_and(|t| t.grace.is_zero()));
+    if ends_at_once || !state.has_dependents() {
         return None;
     }
-    let removed = if own.is_none() {
-        removed_with(state, id)
+    let finished = if own.is_none() {
+        finished_links(state)
     } else {
         Vec::new()
     };
     let (mut dependents, mut todo) = (BTreeSet::new(), vec![id]);
     while let Some(next) = todo.pop() {
-        let known = state
-            .service(next)
-            .or_else(|| removed.iter().find(|s| s.id == next));
-        let name = known.map(|s| &s.spec.name);
+        let name = state.service(next).map(|s| &s.spec.name);
         let Some(name) = name.or_else(|| state.tasks_of_service(next).next().map(|t| &t.service_name)) else {
             continue;
         };
-        let needs_it = |s: &&Arc<Service>| s.spec.task.depends_on.iter().any(|on| on.service == *name);
+        let needs_it = |t: &&&Arc<Task>| t.spec.depends_on.iter().any(|on| on.service == *name);
         let direct = state
             .dependents(name)
             .into_iter()
-            .chain(removed.iter().filter(needs_it).map(|s| s.id));
+            .chain(finished.iter().filter(needs_it).map(|t| t.service));
         todo.extend(direct.filter(|by| dependents.insert(*by)));
     }
     let leaves_too = |by: &&ServiceId| match (own, state.service(**by)) {
@@ -51,17 +50,17 @@ pub(crate) fn awaited(state: &State, id: ServiceId, now: Timestamp) -> Option<&A
     found.filter(|_| !dependents.contains(&id))
 }
 
-/// The services that a revision of a stack has removed together with `id`. A finished migration among them has no task left that
-/// would link its dependents to its database.
-fn removed_with(state: &State, id: ServiceId) -> Vec<Arc<Service>> {
-    let mut newest_first = state.stacks().flat_map(|stack| stack.history.iter().rev());
-    let revision = newest_first.find(|r| r.changed.contains(&Key::Service(id)));
-    let before = revision
-        .into_iter()
-        .flat_map(|r| &r.before)
-        .cloned()
-        .filter_map(Service::of);
-    before.filter(|s| state.service(s.id).is_none()).collect()
+/// Whether a task has ended, and may still link the dependents of its service to its dependencies, as that of a migration does.
+fn is_link(task: &Task) -> bool {
+    task.status.state.is_terminal() && !task.spec.depends_on.is_empty()
+}
+
+/// The last task of each removed service that has ended, if it is a link. The index of dependencies lacks these.
+fn finished_links(state: &State) -> Vec<&Arc<Task>> {
+    let removed = state.removed_services().into_iter();
+    let finished = removed.filter(|id| state.tasks_of_service(*id).all(|t| t.status.state.is_terminal()));
+    let last = finished.filter_map(|id| state.tasks_of_service(id).max_by_key(|t| t.fence));
+    last.filter(|t| is_link(t)).collect()
 }
 
 /// The time from which nothing waits for a task any more, because it cannot be killed or its node is silent.
@@ -79,13 +78,15 @@ pub(super) fn end_tasks(
 ) {
     // A task that must leave its node gets no successor.
     let serves = |state: &State, t: &Task| t.is_live() && t.has_started() && !leave::must_leave(state, t);
-    let may_wait = tasks.iter().any(|t| serves(scratch, t));
+    // Nothing else remembers the dependencies of a removed service.
+    let is_needed = |state: &State, t: &Task| serves(state, t) || (end == DesiredState::Remove && is_link(t));
+    let may_wait = tasks.iter().any(|t| is_needed(scratch, t));
     let awaited = may_wait.then(|| awaited(scratch, id, now).cloned()).flatten();
     wake.at_some(awaited.as_deref().and_then(given_up_at));
     for task in tasks {
         let is_awaited = !task.spec.depends_on.is_empty() && !task.status.state.is_terminal();
         let ordered_at = task.stop_ordered_at.or(is_awaited.then_some(now));
-        let stays = awaited.is_some() && serves(scratch, &task);
+        let stays = awaited.is_some() && is_needed(scratch, &task);
         if !stays && (task.desired < end || task.stop_ordered_at != ordered_at) && scratch.has_room(id) {
             scratch.edit_task(task.id, |t| {
                 t.keeps_files |= t.desired < end && end == DesiredState::Shutdown;
