@@ -230,6 +230,7 @@ impl Agent {
         let volumes = Arc::new(Volumes::new(data("volumes")).with_drivers(VolumeDrivers::of_host()));
         volumes.remove_empty_places();
         volumes.report_damage();
+        volumes.note_mounts_at_upgrade(data("assigned").exists());
         let volume_disk = crate::hardware::disk(&data("volumes"));
         let contact = Arc::new(ManagerContact::open(data("contact")));
         let leases = Leases::open(runtime.clone(), contact.clone());

@@ -5,6 +5,8 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 use std::{fs, io};
 
+use model::spec::Mount;
+
 use super::Volumes;
 use crate::file_servers::FileServers;
 use crate::mount_table::{self, FileSystem};
@@ -24,17 +26,16 @@ type MountPoint = (PathBuf, String);
 struct HostMounts {
     all: BTreeMap<PathBuf, FileSystem>,
     servers: FileServers,
-    /// The mount points in `/etc/fstab`. They also protect a path that this node has never seen on its mount.
-    declared: BTreeSet<PathBuf>,
+    /// Mount points, each with the file that lists it. They also protect a path that this node has never seen on its mount.
+    declared: BTreeMap<PathBuf, PathBuf>,
 }
 
 impl HostMounts {
-    fn read() -> Self {
-        let fstab = fs::read("/etc/fstab").unwrap_or_default();
+    fn read(upgrade_file: &Path) -> Self {
         Self {
             all: mount_table::file_systems(),
             servers: FileServers::of_host(),
-            declared: mounted_at_boot(&String::from_utf8_lossy(&fstab)),
+            declared: declared_in(&[upgrade_file, Path::new("/etc/fstab")]),
         }
     }
 
@@ -55,22 +56,51 @@ impl HostMounts {
             .filter(|mount| self.has(mount) && at.parent().is_some())
     }
 
-    /// The mount point in `/etc/fstab` that is not mounted, if the path has no files without it.
-    fn awaited_by(&self, path: &Path) -> Option<&Path> {
+    /// The declared mount point that is not mounted, and the file that lists it, if the path has no files without it.
+    fn awaited_by(&self, path: &Path) -> Option<(&PathBuf, &PathBuf)> {
         // A look into a file server may hang.
         if self.servers.serve(path) {
             return None;
         }
         let real = without_links(path)?;
         let mut unmounted = real.ancestors().take_while(|at| !self.all.contains_key(*at));
-        let at = unmounted.find_map(|at| self.declared.get(at))?;
-        files::lacks_data(path).then_some(at.as_path())
+        let declared = unmounted.find_map(|at| self.declared.get_key_value(at))?;
+        files::lacks_data(path).then_some(declared)
     }
 }
 
-/// The part of a local path that exists, without symbolic links.
+/// A local path without symbolic links. It need not exist, because ZFS and others remove a mount point with its mount.
 fn without_links(path: &Path) -> Option<PathBuf> {
-    path.ancestors().find_map(|above| above.canonicalize().ok())
+    let real = |above: &Path| Some(above.canonicalize().ok()?.join(path.strip_prefix(above).ok()?));
+    Some(path.ancestors().find_map(real)?.components().collect())
+}
+
+/// The mount points in some files with the format of `fstab`, each with the last file that lists it.
+fn declared_in(tables: &[&Path]) -> BTreeMap<PathBuf, PathBuf> {
+    let mut declared = BTreeMap::new();
+    for table in tables {
+        let points = mounted_at_boot(&String::from_utf8_lossy(&fs::read(table).unwrap_or_default()));
+        declared.extend(points.into_iter().map(|at| (at, table.to_path_buf())));
+    }
+    declared
+}
+
+/// Stores the lines of `/proc/self/mounts` that may have the files of a host path, unless `file` exists. The mounts in its folder
+/// are those of rswarm.
+fn store_once(file: &Path, mounts: &str) -> io::Result<()> {
+    if file.try_exists()? {
+        return Ok(());
+    }
+    let lasting = |line: &str| {
+        let mut fields = line.split(' ');
+        let (source, at, kind) = (fields.next()?, fields.next()?, fields.next()?);
+        let is_own = Path::new(&mount_table::plain(at)).starts_with(file.parent()?);
+        (Mount::may_hold_data(at) && !is_own && !matches!(kind, "overlay" | "tmpfs" | "nsfs"))
+            .then(|| format!("{source} {at} {kind}\n"))
+    };
+    let text = String::from_iter(mounts.lines().filter_map(lasting));
+    let (draft, kept) = (file.with_extension("new"), files::AfterPowerCut::OldOrNew);
+    files::replace(file, draft, files::PRIVATE, text.as_bytes(), kept)
 }
 
 /// The mount points in an `fstab` that have lasting files and that each boot should mount, except the root.
@@ -113,7 +143,21 @@ impl Volumes {
         self.root.with_file_name("mount-points.json")
     }
 
-    /// Checks that no path lacks the mount on which this node has seen it, or that `/etc/fstab` gives it. Remembers the present mounts. Blocks.
+    fn upgrade_file(&self) -> PathBuf {
+        self.root.with_file_name("mounts-at-upgrade")
+    }
+
+    /// Stores the mounts of the host at the first start of this release, if the node `has_had_tasks`. The previous release remembered
+    /// no mounts, and a service that is scaled to 0 has no task that would show its own. Blocks.
+    pub(crate) fn note_mounts_at_upgrade(&self, has_had_tasks: bool) {
+        let mounts = has_had_tasks.then(|| fs::read("/proc/self/mounts").unwrap_or_default());
+        let file = self.upgrade_file();
+        if let Err(error) = store_once(&file, &String::from_utf8_lossy(&mounts.unwrap_or_default())) {
+            tracing::warn!(%error, "cannot write {}", file.display());
+        }
+    }
+
+    /// Checks that no path lacks the mount on which this node has seen it, or a declared one. Remembers the present mounts. Blocks.
     ///
     /// # Errors
     /// The reason to wait, with its ways out.
@@ -121,12 +165,16 @@ impl Volumes {
         if paths.is_empty() {
             return Ok(());
         }
-        check(&self.mount_points_file(), &HostMounts::read(), paths)
+        check(
+            &self.mount_points_file(),
+            &HostMounts::read(&self.upgrade_file()),
+            paths,
+        )
     }
 
     /// Returns whether a path may lie on a disk that is not mounted. Blocks.
     pub(crate) fn missing_mounts(&self) -> impl Fn(&Path) -> bool + use<> {
-        missing_mounts(&self.mount_points_file(), HostMounts::read())
+        missing_mounts(&self.mount_points_file(), HostMounts::read(&self.upgrade_file()))
     }
 
     /// Forgets the mounts of these paths. Blocks.
@@ -161,10 +209,10 @@ fn check(file: &Path, host: &HostMounts, paths: &[PathBuf]) -> Result<(), String
             gone.get_or_insert(format!(
                 "{path} was on a file system of the type {kind} at {at}, which is not mounted: mount it. If the files are on this disk now, run `rswarm volume adopt {path} NODE` with this node"
             ));
-        } else if let Some(at) = host.awaited_by(path) {
-            let (path, at) = (path.display(), at.display());
+        } else if let Some((at, table)) = host.awaited_by(path) {
+            let (path, at, table) = (path.display(), at.display(), table.display());
             gone.get_or_insert(format!(
-                "{path} has no files, and /etc/fstab has a file system at {at}, which is not mounted: mount it, or remove its line"
+                "{path} has no files, and {table} has a file system at {at}, which is not mounted: mount it, or remove its line"
             ));
         } else if let Some(at) = host.behind(path).filter(|at| was != Some(at)) {
             changes.push((path.clone(), Some(at)));
@@ -198,7 +246,7 @@ mod tests {
         HostMounts {
             all: table(),
             servers: FileServers::among(table()),
-            declared: BTreeSet::new(),
+            declared: BTreeMap::new(),
         }
     }
 
@@ -234,7 +282,9 @@ mod tests {
         fs::create_dir(&disk).unwrap();
         let waits = |line: &str, mounts: &[(&Path, &str)]| {
             let mut host = host(mounts);
-            host.declared = mounted_at_boot(&line.replace("AT", disk.to_str().unwrap()));
+            let fstab = root.join("fstab");
+            fs::write(&fstab, line.replace("AT", disk.to_str().unwrap())).unwrap();
+            host.declared = declared_in(&[&fstab]);
             let waits = check(&file, &host, std::slice::from_ref(&path)).is_err();
             assert_eq!(missing_mounts(&file, host)(&path), waits, "{line}");
             write(&file, vec![(path.clone(), None)]).unwrap();
@@ -258,6 +308,35 @@ mod tests {
         assert!(waits(line, &[]));
         fs::write(path.join("rows"), "copied").unwrap();
         assert!(!waits(line, &[]));
+    }
+
+    #[test]
+    fn an_empty_path_waits_for_a_mount_that_the_host_had_at_the_upgrade() {
+        let dir = tempfile::tempdir().unwrap();
+        let root = dir.path().canonicalize().unwrap();
+        let (data, tank) = (root.join("data"), root.join("tank"));
+        fs::create_dir(&data).unwrap();
+        let table = data.join("mounts-at-upgrade");
+        let mounts = "tank AT/tank zfs rw 0 0\nnas:/a AT/data/volumes/a nfs4 rw 0 0\n\
+                      overlay AT/merged overlay rw 0 0\n/dev/sdb /run/media/stick vfat rw 0 0";
+        store_once(&table, &mounts.replace("AT", root.to_str().unwrap())).unwrap();
+        // The next boot lacks the disk, and even its mount point.
+        store_once(&table, "/dev/sda / ext4 rw 0 0").unwrap();
+        assert_eq!(
+            declared_in(&[&table]),
+            BTreeMap::from([(tank.clone(), table.clone())])
+        );
+        let start = |path: PathBuf, mounts: &[(&Path, &str)]| {
+            let mut host = host(mounts);
+            host.declared = declared_in(&[&table]);
+            check(&data.join("known.json"), &host, &[path])
+        };
+        let why = start(tank.join("db"), &[]).unwrap_err();
+        assert!(why.contains("mounts-at-upgrade has a file system at"), "{why}");
+        assert_eq!(start(root.join("new"), &[]), Ok(()));
+        assert_eq!(start(tank.join("db"), &[(&tank, "zfs")]), Ok(()));
+        fs::write(&table, "").unwrap();
+        assert_eq!(start(tank.join("other"), &[]), Ok(()));
     }
 
     #[test]
