@@ -110,6 +110,13 @@ impl IgnoredDockerSettings {
         ignored
     }
 
+    /// Refuses a port without an address, and names the ways out.
+    fn refusal(&self) -> Option<String> {
+        self.gaps.first().map(|gap| format!(
+            "{gap}. Give the port one address, as in 127.0.0.1:8080:80, or in 0.0.0.0:8080:80 for all clients. If Docker no longer needs that setting, remove it"
+        ))
+    }
+
     fn add(&mut self, settings: &Path, arguments: &str) {
         let json = read_settings(settings).unwrap_or_else(|error| {
             self.gaps.insert(format!(
@@ -412,9 +419,9 @@ pub fn firewall_warning() -> Option<String> {
     (!warnings.is_empty()).then(|| warnings.join(". Also, "))
 }
 
-/// Why a port that Docker's settings close may be open here. Blocks.
-pub(crate) fn settings_warnings() -> BTreeSet<String> {
-    IgnoredDockerSettings::of_host(may_have_docker()).gaps
+/// Why a new port of a single container needs an address on this host. Blocks.
+pub(crate) fn open_port_refusal() -> Option<String> {
+    IgnoredDockerSettings::of_host(may_have_docker()).refusal()
 }
 
 /// The part of a report that is the same for all projects: the host's firewall rules, and Docker's settings.
@@ -422,6 +429,7 @@ pub(crate) fn host_report(has_docker: bool) -> proto::host::DockerProject {
     let ignored = IgnoredDockerSettings::of_host(has_docker);
     let rules = net::DockerUserRules::of_host(has_docker);
     proto::host::DockerProject {
+        open_port_refusal: ignored.refusal().unwrap_or_default(),
         firewall_warning: Vec::from_iter(ignored.gaps.into_iter().chain(rules.gap)).join(". Also, "),
         ignored_settings: Vec::from_iter(ignored.keys),
         has_firewall_rules: rules.exist,
@@ -489,6 +497,7 @@ mod tests {
             fs::write(&file, text).unwrap();
             let mut ignored = IgnoredDockerSettings::default();
             ignored.add(&file, arguments);
+            assert_eq!(ignored.refusal().is_some(), gap.is_some(), "{text}");
             assert_eq!(Vec::from_iter(ignored.keys).join(" "), keys);
             assert_eq!(ignored.gaps.len(), usize::from(gap.is_some()), "{text}");
             assert!(

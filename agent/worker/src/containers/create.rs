@@ -231,8 +231,14 @@ impl HostContainers {
         self.pin_namespaces(&mut config);
         links::check(self, &config)?;
         let mut warnings: Vec<String> = Vec::new();
-        if config.publish_all || config.ports.iter().any(|port| port.host_ip.is_empty()) {
-            warnings.extend(in_place(crate::docker_folder::settings_warnings));
+        let ports = launch::requested_ports(self, &config)?;
+        if let Some(port) = ports.iter().find(|port| port.host_ip.is_empty())
+            && let Some(why) = in_place(crate::docker_folder::open_port_refusal)
+        {
+            return Err(ContainerError::Invalid(format!(
+                "cannot publish the port {} without an address: {why}",
+                port.target
+            )));
         }
         place::mac(&config)?;
         place::interfaces(&place::memberships(&config))?;

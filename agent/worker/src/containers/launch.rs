@@ -308,8 +308,8 @@ pub(super) async fn restore_network(
     register(host, entry, addresses, ports).await.map(drop)
 }
 
-/// Chooses the host ports of a container. Ports that the user chose must be free.
-async fn choose_ports(
+/// The ports that a container publishes, with the default address of its network.
+pub(super) fn requested_ports(
     host: &HostContainers,
     config: &w::ContainerConfig,
 ) -> Result<Vec<PortSpec>, ContainerError> {
@@ -334,15 +334,24 @@ async fn choose_ports(
             }
         }
     }
-    if ports.is_empty() {
-        return Ok(ports);
-    }
     if let Place::Own(networks) = place(config)?
         && let Some(network) = networks.first().and_then(|n| host.networks.find(&n.name).ok())
     {
         for port in ports.iter_mut().filter(|port| port.host_ip.is_empty()) {
             port.host_ip = network.spec.host_binding().to_owned();
         }
+    }
+    Ok(ports)
+}
+
+/// Chooses the host ports of a container. Ports that the user chose must be free.
+async fn choose_ports(
+    host: &HostContainers,
+    config: &w::ContainerConfig,
+) -> Result<Vec<PortSpec>, ContainerError> {
+    let mut ports = requested_ports(host, config)?;
+    if ports.is_empty() {
+        return Ok(ports);
     }
     let mut taken = host.tasks.network.taken_ports().await;
     let last_of_ranges = config

@@ -87,6 +87,7 @@ pub(crate) fn add_facts(
         wants_marks: starts_empty || !declined.is_empty(),
     };
     let answers = need(view.docker.as_deref(), question)?;
+    open_ports::check_addresses(&stack.services, earlier, answers)?;
     opened.warnings(answers).iter().for_each(|text| out.warn(text));
     if !opens_data {
         return Ok(());
