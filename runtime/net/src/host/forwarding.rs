@@ -112,7 +112,7 @@ pub(crate) fn enable(
     sysctl::set(family, setting(family), "1")
 }
 
-/// The cards and tunnels of the host. Bridges are left to the programs that made them.
+/// The cards and tunnels of the host. Bridges without a card are left to the programs that made them.
 fn cards_and_tunnels() -> io::Result<BTreeSet<String>> {
     let links = BTreeSet::from_iter(link::cards_and_tunnels(&mut Socket::route()?)?);
     Ok(&links & &interfaces())

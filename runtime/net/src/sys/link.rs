@@ -191,30 +191,59 @@ pub(crate) fn names(socket: &mut Socket) -> io::Result<Vec<String>> {
     Ok(socket.dump(request)?.iter().filter_map(read).collect())
 }
 
-/// The names of the interfaces that are up, without bridges and the ports of bridges or bonds.
-pub(crate) fn cards_and_tunnels(socket: &mut Socket) -> io::Result<Vec<String>> {
-    let request = Message::new(libc::RTM_GETLINK, REQUEST | DUMP, &header(0, false));
-    Ok(socket
-        .dump(request)?
-        .iter()
-        .filter_map(|body| card_or_tunnel(body))
-        .collect())
+/// What the limit on forwarding needs to know of an interface.
+struct LinkRole {
+    index: u32,
+    name: String,
+    /// The driver of a virtual interface; empty for hardware.
+    kind: String,
+    /// The index of its bridge or bond.
+    master: Option<u32>,
+    is_up: bool,
 }
 
-/// The name in a message about a link, if that is one of [`cards_and_tunnels`].
-fn card_or_tunnel(body: &[u8]) -> Option<String> {
-    let flags = i32::from_ne_bytes(body.get(8..12)?.try_into().ok()?);
-    let all = body.get(HEADER..)?;
-    let kind = find(all, libc::IFLA_LINKINFO).and_then(|info| find(&info, libc::IFLA_INFO_KIND));
-    let is_bridged = kind.is_some_and(|kind| kind == b"bridge\0") || find(all, libc::IFLA_MASTER).is_some();
-    let name = String::from_utf8(find(all, libc::IFLA_IFNAME)?).ok()?;
-    (flags & libc::IFF_UP != 0 && !is_bridged).then(|| name.trim_end_matches('\0').to_owned())
+impl LinkRole {
+    fn read(body: &[u8]) -> Option<Self> {
+        let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim_end_matches('\0').to_owned();
+        let all = body.get(HEADER..)?;
+        let kind = find(all, libc::IFLA_LINKINFO).and_then(|info| find(&info, libc::IFLA_INFO_KIND));
+        let master = find(all, libc::IFLA_MASTER);
+        Some(Self {
+            index: u32::from_ne_bytes(body.get(4..8)?.try_into().ok()?),
+            name: text(&find(all, libc::IFLA_IFNAME)?),
+            kind: text(&kind.unwrap_or_default()),
+            master: master.and_then(|index| Some(u32::from_ne_bytes(*index.first_chunk()?))),
+            is_up: i32::from_ne_bytes(body.get(8..12)?.try_into().ok()?) & libc::IFF_UP != 0,
+        })
+    }
+
+    /// Whether it leads to other machines. A bridge does so if one of `all` is a card in it; any other has only guests.
+    fn is_card_or_tunnel(&self, all: &[Self]) -> bool {
+        let is_own_card = |port: &Self| {
+            port.master == Some(self.index) && matches!(port.kind.as_str(), "" | "bond" | "vlan")
+        };
+        self.is_up && self.master.is_none() && (self.kind != "bridge" || all.iter().any(is_own_card))
+    }
+}
+
+/// The names of the interfaces that are up, without the bridges of guests and the ports of bridges or bonds.
+pub(crate) fn cards_and_tunnels(socket: &mut Socket) -> io::Result<Vec<String>> {
+    let request = Message::new(libc::RTM_GETLINK, REQUEST | DUMP, &header(0, false));
+    let all = Vec::from_iter(
+        socket
+            .dump(request)?
+            .iter()
+            .filter_map(|body| LinkRole::read(body)),
+    );
+    let found = all.iter().filter(|link| link.is_card_or_tunnel(&all));
+    Ok(found.map(|link| link.name.clone()).collect())
 }
 
 /// The card or tunnel that has just come up, if a notice of the kernel says so.
 pub(crate) fn came_up(kind: u16, body: &[u8]) -> Option<String> {
     let changed_flags = i32::from_ne_bytes(body.get(12..16)?.try_into().ok()?);
-    card_or_tunnel(body).filter(|_| kind == libc::RTM_NEWLINK && changed_flags & libc::IFF_UP != 0)
+    let link = LinkRole::read(body).filter(|link| link.is_card_or_tunnel(&[]))?;
+    (kind == libc::RTM_NEWLINK && changed_flags & libc::IFF_UP != 0).then_some(link.name)
 }
 
 /// Whether an interface is of a kind that VPNs use: WireGuard, TUN or TAP.
@@ -343,6 +372,29 @@ mod tests {
 
     use super::*;
     use crate::sys;
+
+    #[test]
+    fn a_bridge_with_a_card_counts_as_that_card() {
+        let link = |index, kind: &str, master| LinkRole {
+            index,
+            name: String::new(),
+            kind: kind.into(),
+            master,
+            is_up: true,
+        };
+        for (port, master, counts) in [
+            ("", Some(1), true),
+            ("bond", Some(1), true),
+            ("vlan", Some(1), true),
+            ("", None, false),
+            ("veth", Some(1), false),
+            ("tun", Some(1), false),
+        ] {
+            let all = [link(1, "bridge", None), link(2, port, master)];
+            assert_eq!(all[0].is_card_or_tunnel(&all), counts, "{port} {master:?}");
+            assert_eq!(all[1].is_card_or_tunnel(&all), master.is_none(), "{port}");
+        }
+    }
 
     #[test]
     fn an_interface_that_something_else_deletes_meanwhile_is_deleted() {
