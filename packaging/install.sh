@@ -5,6 +5,7 @@ set -eu
 cd "$(dirname "$0")"
 [ "$(id -u)" = 0 ] || { echo "install.sh: run it as root" >&2; exit 1; }
 root=${DESTDIR:-}
+[ -n "$root" ] || ./check-firewall
 [ -n "$root" ] || ./check-upgrade "$(./rswarm --version | cut -d " " -f 2)"
 # The running daemon keeps the old file: a program in use cannot be written to, but it can be replaced.
 mkdir -p "$root/usr/local/bin" "$root/usr/local/share/man/man1" "$root/etc/rswarm"

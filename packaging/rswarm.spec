@@ -39,6 +39,7 @@ mv "%{buildroot}/usr/share/zsh/vendor-completions" "%{buildroot}/usr/share/zsh/s
 # Their argument is the number of installed versions afterwards.
 %pre
 set -- %{rswarm_version}
+%include packaging/check-firewall
 %include packaging/check-upgrade
 
 %post

@@ -257,7 +257,7 @@ fn an_upgrade_asks_before_it_applies_rules_to_the_connections_that_containers_op
     host.run("echo 'echo rswarm 0.8.0' >rswarm; chmod +x rswarm; iptables -N own");
     let check = |variable: &str| {
         host.run(&format!(
-            "{variable} PATH=$PWD:$PATH RSWARM_SOCKET=none {}/../../packaging/check-upgrade 0.9.0 . 2>&1 || echo refused",
+            "{variable} PATH=$PWD:$PATH {}/../../packaging/check-firewall 2>&1 || echo refused",
             env!("CARGO_MANIFEST_DIR")
         ))
     };

@@ -132,15 +132,6 @@ mod tests {
         (said(&output), contents)
     }
 
-    /// A package runs its check before it has unpacked any file, so that script cannot share one with ours.
-    #[test]
-    fn the_packages_name_the_same_rules_of_the_firewall() {
-        let (_, rest) = STEPS.split_once("outgoing_rules() {").unwrap();
-        let (function, _) = rest.split_once("\n}\n").unwrap();
-        let check = concat!(env!("CARGO_MANIFEST_DIR"), "/../../packaging/check-upgrade");
-        assert!(std::fs::read_to_string(check).unwrap().contains(function));
-    }
-
     #[test]
     fn the_way_back_touches_nothing_if_the_switch_of_this_run_has_not() {
         for left in [

@@ -16,8 +16,8 @@ use crate::remote::Remote;
 
 /// Longest time of one step on a host. The slowest one waits 70 s for the end of a daemon.
 const STEP_LIMIT: Duration = Duration::from_secs(180);
-/// The first level whose programs lead the connections that containers open through `DOCKER-USER`.
-const APPLIES_DOCKER_USER: Level = Level::new(9);
+/// The script with which the packages ask about the rules in `DOCKER-USER`.
+const CHECK_FIREWALL: &str = include_str!("../../../../../../packaging/check-firewall");
 
 /// A login on the host of a node, and what was found there.
 pub(super) struct Host {
@@ -144,24 +144,10 @@ impl Host {
                 self.program
             )));
         }
-        self.check_firewall().await
-    }
-
-    /// Refuses to let rules of the host's firewall cut connections of running services, unless the operator agrees.
-    async fn check_firewall(&self) -> Result<(), Fail> {
-        let is_agreed = std::env::var_os("RSWARM_APPLY_DOCKER_USER").is_some_and(|value| value == "1");
-        if is_agreed || self.node.description.level >= APPLIES_DOCKER_USER {
-            return Ok(());
-        }
-        let rules = self
-            .step("the reading of the firewall", &["outgoing-rules"])
-            .await?;
-        match rules.trim() {
-            "" => Ok(()),
-            rules => Err(Fail::new(format!(
-                "these rules would also stop connections that containers open. Add `-o rs-+` to those that are only for clients. If the others shall hold, try again with RSWARM_APPLY_DOCKER_USER=1 in the environment:\n{rules:.2000}"
-            ))),
-        }
+        let agreement = std::env::var("RSWARM_APPLY_DOCKER_USER").unwrap_or_default();
+        let command = firewall_check(self.node.description.level, &agreement);
+        let output = self.run(&command.each_ref().map(String::as_str)).await?;
+        require_success("the check of the firewall", &output)
     }
 
     /// The level of the state on the disk of a manager, which tells it also while no daemon answers; absent on a worker.
@@ -237,5 +223,62 @@ impl Host {
     pub(super) async fn log(&self) -> String {
         let log = self.step("the reading of the log", &["log"]).await;
         log.map_or_else(|error| error.message, |log| log.trim_end().to_owned())
+    }
+}
+
+/// The command that fails if rules of the host's firewall would cut connections of running services, unless the operator agrees.
+/// A login takes no variables along, so they are arguments.
+fn firewall_check(running: Level, agreement: &str) -> [String; 6] {
+    [
+        "env".into(),
+        format!("RSWARM_RUNNING_VERSION=0.{}.0", running.number()),
+        format!("RSWARM_APPLY_DOCKER_USER={agreement}"),
+        "sh".into(),
+        "-c".into(),
+        CHECK_FIREWALL.into(),
+    ]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn an_upgrade_from_level_8_asks_about_the_rules_that_would_stop_containers() {
+        assert!(!CHECK_FIREWALL.contains(['\'', '\\', '%']));
+        let (outgoing, incoming) = ("-d 192.168.0.0/16 -j REJECT", "-i eth0 -j DROP");
+        let folder = tempfile::tempdir().unwrap();
+        let path = format!("PATH={}:/usr/bin:/bin", folder.path().display());
+        let login = Login::new(None, Vec::new()).unwrap();
+        for (level, agreement, rule, asks) in [
+            (8, "", outgoing, true),
+            (8, "0", outgoing, true),
+            (8, "1", outgoing, false),
+            (8, "", incoming, false),
+            (9, "", outgoing, false),
+        ] {
+            // A shell writes the tools, because a file that this process has open cannot be run.
+            let write = r#"cd "$0"; for tool in iptables-nft ip6tables-nft; do echo "echo -A DOCKER-USER $1" >$tool; chmod +x $tool; done"#;
+            let words = ["sh", "-ec", write, folder.path().to_str().unwrap(), rule];
+            assert!(login.run(&words).await.unwrap().status.success());
+            let command = firewall_check(Level::new(level), agreement);
+            let words = Vec::from_iter(
+                ["env", &path]
+                    .into_iter()
+                    .chain(command.iter().map(String::as_str)),
+            );
+            let output = login.run(&words).await.unwrap();
+            let text = said(&output);
+            assert_eq!(
+                output.status.success(),
+                !asks,
+                "{level} {agreement} {rule}: {text}"
+            );
+            assert_eq!(
+                text.contains(rule) && text.contains("RSWARM_APPLY_DOCKER_USER=1"),
+                asks,
+                "{text}"
+            );
+        }
     }
 }
