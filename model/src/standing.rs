@@ -156,6 +156,9 @@ impl<'a> ServiceView<'a> {
             let starts = self.tasks().filter(|t| t.is_live()).filter_map(|t| t.running_at);
             starts.max().unwrap_or(self.service.meta.updated_at)
         };
+        if self.service.unconfirmed_guard().is_some() {
+            return None;
+        }
         match self.standing() {
             ServiceStanding::Running => Some(steady_from() + monitor),
             // A program that crashes is ready for a moment.

@@ -210,13 +210,14 @@ classify! {
     types::Service {
         id, meta, spec, spec_version, previous_spec, update, ports, vips, name_vips, status, previous_version, made, history, scaled, failed_versions, restored_version, is_dropped, undone_jobs, stopped_at_ms,
         image_choices,
-        repeated_version, owner, job, tally, is_asleep, is_stopped, started_at_ms, oldest_revision, route_handovers, earlier_authorities, login_moves,
+        repeated_version, owner, job, tally, is_asleep, is_stopped, started_at_ms, oldest_revision, route_handovers, earlier_authorities, login_moves, guard_wait,
         restart_version, stop_timeout, is_health_rule_known, unbudgeted_version, has_added_replicas, shared_ports, opened_ports, path_homes, named_copies: nothing
     }
     types::PathHome { path, stage, nodes, share }
     types::ManualGuard { route, is_login, value, replaced, is_written, has_moved }
     types::StopTimeout { grace_ns, spec_version }
     types::NameVip { name, network, ip }
+    types::GuardWait { after_version, late_nodes }
     types::LoginMove { is_of_route, name, url, earlier_url, earlier_service, earlier_headers, has_failed }
     types::RouteHandover { earlier_service, route, is_switched, until_ms, is_whole, is_withheld }
     types::EarlierAuthority { version, successor }

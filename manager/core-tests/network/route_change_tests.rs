@@ -1305,33 +1305,6 @@ fn the_labels_of_a_service_that_is_created_anew_open_no_guarded_route() {
 }
 
 #[test]
-fn a_new_guard_is_confirmed_only_by_a_message_that_has_it() {
-    use manager_core::network::route_acks::{RouteAcks, concerned};
-    let mut sim = Sim::new(2);
-    deploy(&mut sim, vec![routed("web", "a", &[80])]);
-    let keys = [model::object::Key::Service(sim.web().id)];
-    let mut nodes = std::collections::BTreeSet::new();
-    for (words, is_new) in [("a:80", false), ("a:80+", true), ("a:80+ b:80", false)] {
-        let before = sim.state.clone();
-        sim.update(|s| s.routes = routes(words));
-        let found = concerned(&before, &sim.state, &keys);
-        assert_eq!(
-            [1, 2].map(|id| found.contains(&NodeId(id))),
-            [is_new; 2],
-            "{words}"
-        );
-        nodes.extend(found);
-    }
-    let (mut acks, node, index) = (RouteAcks::default(), *nodes.first().unwrap(), sim.state.index());
-    acks.ask(&sim.state, &nodes);
-    acks.sent(node, index - 1, 4);
-    assert!(!acks.acknowledged(node, 4));
-    acks.sent(node, index, 5);
-    assert!(!acks.acknowledged(node, 4) && acks.is_asked(node));
-    assert!(acks.acknowledged(node, 5) && !acks.is_asked(node));
-}
-
-#[test]
 fn the_rollback_of_a_service_keeps_recorded_guards() {
     for (closed, wanted) in [("a:80+ b:80+", "a:80+"), ("a:80 a/admin:80+", "a:80 a/admin:80+")] {
         for is_automatic in [true, false] {

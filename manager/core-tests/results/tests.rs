@@ -4,15 +4,17 @@ use std::time::Duration;
 
 use manager_core::access::Sight;
 use manager_core::admit::{self, Steer};
+use manager_core::network::confirmations::Confirmations;
 use manager_core::network::routes::service_named;
-use manager_core::results::Outcome::{Failed, Paused, RolledBack, Running, Succeeded};
+use manager_core::results::Outcome::{Failed, Paused, RolledBack, Running, Succeeded, TimedOut};
 use manager_core::results::{AwaitedChange, Goal, Report, report};
-use manager_core::{Admitted, Refusal, deploys};
+use manager_core::{Admitted, Refusal, assignments, deploys};
+use model::NodeId;
 use model::access::{Rights, Role};
 use model::object::{DeployRecord, DeployResult, NodeState};
 use model::spec::{
-    Concurrency, Dependency, DependencyCondition, FailureAction, PublishMode, RestartCondition, Schedule,
-    ServiceMode, ServiceSpec, StackSpec,
+    Concurrency, Dependency, DependencyCondition, FailureAction, PublishMode, RestartCondition, Route,
+    RouteAuth, Schedule, ServiceMode, ServiceSpec, StackSpec,
 };
 
 use crate::orchestrate::tests::{Sim, port, spec};
@@ -687,4 +689,97 @@ fn a_reader_gets_no_words_of_tasks() {
         seen.services[0].text,
         "service web: its rollout is paused after a failure"
     );
+}
+
+/// Lets a node confirm its present assignments.
+fn confirm(sim: &mut Sim, node: u128) {
+    let (node, number) = (NodeId(node), sim.state.index());
+    let all = sim.confirmations.as_mut().expect("the nodes answer");
+    if all.prepare(node, &sim.state, &assignments::for_node(&sim.state, node)) {
+        all.sent(node, number);
+        all.acknowledged(node, number);
+    }
+}
+
+/// A service with a route for `host`. An empty `subnet` admits all clients.
+fn site(name: &str, host: &str, subnet: &str) -> ServiceSpec {
+    let route = Route {
+        host: host.into(),
+        port: 80,
+        allow: Vec::from_iter(subnet.parse().ok()),
+        ..Route::default()
+    };
+    ServiceSpec {
+        routes: vec![route],
+        ..named(name, "one")
+    }
+}
+
+/// A cluster that has deployed `services`, and whose two nodes confirm nothing by themselves from now on.
+fn with_mute_nodes(services: Vec<ServiceSpec>) -> Sim {
+    let mut sim = Sim::new(2);
+    let first = deploy(&mut sim, services);
+    assert_eq!(wait(&mut sim, &first, 30).outcome, Succeeded);
+    sim.confirmations = Some(Confirmations::default());
+    sim
+}
+
+#[test]
+fn a_new_guard_has_no_success_while_a_proxy_lacks_it() {
+    let with_login = |path: &str| {
+        let mut own = site("web", "a.test", "");
+        let login = RouteAuth::Forward {
+            url: format!("http://shop_web/{path}"),
+            headers: Vec::new(),
+        };
+        own.logins.insert("staff".into(), login);
+        own
+    };
+    let (open, closed) = (site("web", "a.test", ""), site("web", "a.test", "10.0.0.0/8"));
+    for (old, new, goal) in [
+        (open.clone(), closed.clone(), Goal::Result),
+        (open, closed, Goal::Start),
+        (with_login("old"), with_login("new"), Goal::Result),
+    ] {
+        let mut sim = with_mute_nodes(vec![old]);
+        // The second deploy changes nothing, and must not succeed either.
+        for _ in 0..2 {
+            let change = AwaitedChange {
+                goal,
+                ..deploy(&mut sim, vec![new.clone()])
+            };
+            confirm(&mut sim, 1);
+            let waiting = wait(&mut sim, &change, 10);
+            assert_ne!(waiting.outcome, Succeeded, "{waiting:?}");
+            let ended = wait(&mut sim, &change, 130);
+            assert_eq!(ended.outcome, TimedOut, "{ended:?}");
+            let text = &ended.services[0].text;
+            assert!(
+                text.starts_with("node n2 did not confirm the new login"),
+                "{text}"
+            );
+        }
+        confirm(&mut sim, 2);
+        let change = deploy(&mut sim, vec![new]);
+        assert_eq!(wait(&mut sim, &change, 5).outcome, Succeeded);
+    }
+}
+
+#[test]
+fn a_guard_needs_its_own_answer_from_each_node_that_may_serve_its_host() {
+    let mut sim = with_mute_nodes(vec![site("web", "a.test", "")]);
+    deploy(&mut sim, vec![site("web", "a.test", "10.0.0.0/8")]);
+    confirm(&mut sim, 2);
+    let narrow = site("web", "a.test", "10.1.0.0/16");
+    let change = deploy(&mut sim, vec![narrow.clone()]);
+    confirm(&mut sim, 1);
+    assert_eq!(wait(&mut sim, &change, 10).outcome, Running);
+    sim.node_seen(2, NodeState::Disconnected);
+    assert_eq!(wait(&mut sim, &change, 10).outcome, Running);
+    sim.node_seen(2, NodeState::Down);
+    assert_eq!(wait(&mut sim, &change, 60).outcome, Succeeded);
+
+    // A proxy that lacks a new host lets nobody in there.
+    let change = deploy(&mut sim, vec![narrow, site("admin", "b.test", "10.0.0.0/8")]);
+    assert_eq!(wait(&mut sim, &change, 30).outcome, Succeeded);
 }

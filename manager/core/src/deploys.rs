@@ -16,7 +16,7 @@ use crate::state::migrations::runs_aside;
 use crate::state::{Scratch, State};
 use crate::txn::Action;
 pub use phrases::phrases;
-pub(crate) use services::{ServiceResult, WORK_MAX, of_all, of_service, unmet};
+pub(crate) use services::{ServiceResult, UNGUARDED, WORK_MAX, of_all, of_service, unmet};
 
 /// Maximum number of stacks in one log entry.
 const WRITES_MAX: usize = 16;

@@ -6,5 +6,4 @@ pub mod connection_drains;
 pub mod data_plane;
 pub mod floating;
 pub mod host_ports;
-pub mod route_acks;
 pub mod routes;

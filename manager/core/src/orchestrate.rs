@@ -80,6 +80,7 @@ pub(crate) fn reconcile(
     let mut wake = Wake::default();
     wake.at_some(drive(scratch, id, nodes, now, ids));
     nodes.show(scratch, id, &mut wake);
+    nodes.confirm_guard(scratch, id, &mut wake);
     if nodes.has_answers() {
         watch::ask(scratch, id, now, &mut wake);
     }

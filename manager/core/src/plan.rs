@@ -476,10 +476,12 @@ fn check_nodes(scratch: &mut Scratch, dirty: &Dirty) -> BTreeSet<ServiceId> {
     if dirty.room {
         services.extend(orchestrate::last_to_leave(state));
     }
-    // Global services may need a task on a changed node, or must remove one. A rollout may have waited for the node.
+    // Global services may need a task on a changed node, or must remove one. A rollout or a guard may have waited for the node.
     if !nodes.is_empty() {
         let depends_on_nodes = |s: &&Arc<Service>| {
-            s.spec.mode.is_global() || s.update.as_ref().is_some_and(|u| u.state.is_active())
+            s.spec.mode.is_global()
+                || s.guard_wait.is_some()
+                || s.update.as_ref().is_some_and(|u| u.state.is_active())
         };
         services.extend(state.services().filter(depends_on_nodes).map(|s| s.id));
     }

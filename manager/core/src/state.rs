@@ -8,6 +8,7 @@ pub(crate) mod crashes;
 mod dependencies;
 pub(crate) mod deploy_records;
 mod find;
+mod guard_waits;
 mod image_choices;
 pub(crate) mod login_moves;
 pub(crate) mod members;
@@ -99,6 +100,7 @@ pub struct State {
     unplaced: OrdSet<TaskId>,
     with_affinity: OrdSet<ServiceId>,
     with_login_moves: OrdSet<ServiceId>,
+    with_guard_wait: OrdSet<ServiceId>,
     with_routes: OrdSet<ServiceId>,
     by_port: OrdSet<(u16, ServiceId)>,
     remembered_vips: OrdSet<remembered_vips::RememberedVip>,
@@ -498,6 +500,11 @@ impl State {
             .filter_map(|id| self.services.get(id))
     }
 
+    /// Services with a new login or `allow` that a proxy may still lack.
+    pub(crate) fn with_guard_wait(&self) -> impl Iterator<Item = &Arc<Service>> {
+        self.with_guard_wait.iter().filter_map(|id| self.services.get(id))
+    }
+
     /// Whether any service has a route.
     pub(crate) fn has_routes(&self) -> bool {
         !self.with_routes.is_empty()
@@ -657,6 +664,9 @@ impl State {
                 }
                 if !o.login_moves.is_empty() {
                     self.with_login_moves.insert(o.id);
+                }
+                if o.guard_wait.is_some() {
+                    self.with_guard_wait.insert(o.id);
                 }
                 if self
                     .service(o.id)
@@ -847,6 +857,7 @@ impl State {
             self.dependencies.remove_service(&old);
             self.with_affinity.remove(&old.id);
             self.with_login_moves.remove(&old.id);
+            self.with_guard_wait.remove(&old.id);
             for vip in old.endpoint.addresses() {
                 release(&mut self.addresses, &vip, &id);
                 self.released.release(vip, self.time);
@@ -893,6 +904,7 @@ impl State {
             || rebuilt.unplaced != self.unplaced
             || rebuilt.with_affinity != self.with_affinity
             || rebuilt.with_login_moves != self.with_login_moves
+            || rebuilt.with_guard_wait != self.with_guard_wait
             || rebuilt.with_routes != self.with_routes
             || rebuilt.by_port != self.by_port
             || rebuilt.remembered_vips != self.remembered_vips

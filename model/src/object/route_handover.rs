@@ -12,6 +12,15 @@ pub struct EarlierAuthority {
     pub successor: SecretId,
 }
 
+/// A new login or `allow` of a service that a proxy may still lack.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct GuardWait {
+    /// The version of the service before the change. It tells the confirmations of two changes apart.
+    pub after_version: u64,
+    /// The nodes that are late, such as "node h2"; empty during an ordinary wait.
+    pub late_nodes: String,
+}
+
 /// A forward login whose new address no task has opened yet.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LoginMove {

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{EarlierAuthority, LoginMove, Meta, RouteHandover, SlotKey, Task};
+use super::{EarlierAuthority, GuardWait, LoginMove, Meta, RouteHandover, SlotKey, Task};
 use crate::fields::EncodedSize;
 use crate::job::JobStatus;
 use crate::spec::{PortSpec, PublishMode, ServiceMode, ServiceSpec};
@@ -88,6 +88,8 @@ pub struct Service {
     pub earlier_authorities: Vec<EarlierAuthority>,
     /// The logins of the spec that wait for their new addresses.
     pub login_moves: Vec<LoginMove>,
+    /// Present until each proxy has confirmed its new logins and `allow`.
+    pub guard_wait: Option<GuardWait>,
     /// The published ports and virtual addresses that the cluster assigned to the service.
     pub endpoint: Endpoint,
     /// The runs of the job; absent: the service is not a job.
@@ -210,6 +212,7 @@ impl Service {
             route_handovers: Vec::new(),
             earlier_authorities: Vec::new(),
             login_moves: Vec::new(),
+            guard_wait: None,
             endpoint: Endpoint::default(),
         }
     }
@@ -230,6 +233,11 @@ impl Service {
             })
             .count();
         self.history.drain(..self.history.len() - fit);
+    }
+
+    /// The new guard that a proxy may lack. The routes of a stopped service admit nobody, but its `logins` guard other services.
+    pub fn unconfirmed_guard(&self) -> Option<&GuardWait> {
+        (self.guard_wait.as_ref()).filter(|_| !self.is_stopped || !self.spec.logins.is_empty())
     }
 
     /// The logins that routes keep from before a rollout or a handover.

@@ -40,7 +40,8 @@ checked_messages! {
     s: m::Service, w::Service {
         id, meta, owner, spec, spec_version, previous_spec, previous_version, repeated_version, history, update, scaled, job, image_choices,
         is_asleep, is_stopped, restart_version, stop_timeout, is_health_rule_known, unbudgeted_version, has_added_replicas, shared_ports,
-        opened_ports, oldest_revision, failed_versions, restored_version, is_dropped, undone_jobs, path_homes, named_copies, route_handovers, earlier_authorities, login_moves;
+        opened_ports, oldest_revision, failed_versions, restored_version, is_dropped, undone_jobs, path_homes, named_copies, route_handovers, earlier_authorities, login_moves,
+        guard_wait;
         origin: made, started_at: started_at_ms, stopped_at: stopped_at_ms
     }
     write {
@@ -58,6 +59,7 @@ checked_messages! {
     p: m::OpenedPort, w::OpenedPort, in "opened_ports" { revision, port, is_shared };
     v: m::NameVip, w::NameVip, in "name_vips" { name, network, ip };
     a: m::EarlierAuthority, w::EarlierAuthority, in "earlier_authorities" { version, successor };
+    g: m::GuardWait, w::GuardWait { after_version, late_nodes };
     l: m::LoginMove, w::LoginMove, in "login_moves" { is_of_route, name, url, earlier_url, earlier_service, earlier_headers, has_failed };
     h: m::RouteHandover, w::RouteHandover, in "route_handovers" { route, is_whole, is_withheld, is_switched; from: earlier_service, until: until_ms };
 

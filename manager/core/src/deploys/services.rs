@@ -11,7 +11,7 @@ use model::task_state::DesiredState;
 
 use super::nodes::{self, NodeHold};
 use crate::network::routes::service_named;
-use crate::orchestrate::{dependencies, is_paused_by_failure};
+use crate::orchestrate::{NODE_PATIENCE, dependencies, is_paused_by_failure};
 use crate::state::State;
 use crate::state::deploy_records::{leftovers, still_migrates};
 use crate::state::migrations::is_repeated_by_rollback;
@@ -20,6 +20,9 @@ use crate::state::migrations::is_repeated_by_rollback;
 pub(crate) const WORK_MAX: Duration = Duration::from_secs(24 * 3600);
 
 const LATE: ServiceResult = ServiceResult::Failed("it has not converged in time");
+/// Visitors may still get in, so the change has no success, unlike one whose new addresses a node lacks.
+pub(crate) const UNGUARDED: ServiceResult =
+    ServiceResult::Failed("a node has not confirmed its new login or allow list");
 
 /// What one service means for its change. The last variant among the services decides.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -95,7 +98,15 @@ pub(crate) fn of_all(state: &State, views: &[ServiceView<'_>], now: Timestamp) -
 /// Crashes before the time `patient_until` do not count.
 fn of_view(state: &State, view: &ServiceView<'_>, patient_until: Timestamp, now: Timestamp) -> ServiceResult {
     let own = alone(state, view, patient_until, now);
-    if own != ServiceResult::Waits {
+    let is_good = matches!(own, ServiceResult::Succeeded | ServiceResult::AwaitsPromotion);
+    if is_good && view.service.unconfirmed_guard().is_some() {
+        let tried = view.since.max(tried_at(view.service).unwrap_or_default());
+        if now < tried + NODE_PATIENCE {
+            ServiceResult::Works
+        } else {
+            UNGUARDED
+        }
+    } else if own != ServiceResult::Waits {
         own
     } else if is_blocked(state, view, patient_until, now) {
         ServiceResult::Blocked

@@ -1,4 +1,5 @@
-//! Records which addresses of a service in a rollout each node has put into effect, and since when a rollout waits for a node.
+//! Records which addresses of a service in a rollout and which new guards each node has put into effect, and since when a plan waits
+//! for a node.
 //!
 //! Only the leader has this record, in its memory. A new leader asks all nodes again.
 
@@ -8,6 +9,7 @@ use std::time::Duration;
 
 use imbl::OrdMap;
 use model::assignment::{AssignmentSet, ServiceEndpoints};
+use model::object::Service;
 use model::{NodeId, ServiceId, Timestamp};
 
 use crate::state::State;
@@ -31,6 +33,20 @@ struct NodeViews {
     confirmed: BTreeMap<ServiceId, Arc<ServiceEndpoints>>,
     /// The newest information without an answer, and the number of the first message that has asked for one.
     asked: BTreeMap<ServiceId, (Arc<ServiceEndpoints>, Option<u64>)>,
+    /// The new logins and `allow` that its messages have had, by [`guard_key`].
+    guards: BTreeMap<(ServiceId, u64), GuardAnswer>,
+}
+
+/// How far a node is with a new guard.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum GuardAnswer {
+    /// The node is asked for it, since the message with this number.
+    Asked(Option<u64>),
+    Confirmed,
+}
+
+fn guard_key(service: &Service) -> Option<(ServiceId, u64)> {
+    Some((service.id, service.guard_wait.as_ref()?.after_version))
 }
 
 impl Confirmations {
@@ -58,7 +74,14 @@ impl Confirmations {
                 views.asked.insert(*id, (view.clone(), number));
             }
         }
-        if !(views.confirmed.is_empty() && views.asked.is_empty()) {
+        // Routes and logins are never older than the state, unlike the addresses of tasks.
+        for key in state.with_guard_wait().filter_map(|service| guard_key(service)) {
+            let answer = before.guards.get(&key).copied();
+            views
+                .guards
+                .insert(key, answer.unwrap_or(GuardAnswer::Asked(None)));
+        }
+        if !(views.confirmed.is_empty() && views.asked.is_empty() && views.guards.is_empty()) {
             self.nodes.insert(node, Arc::new(views));
         }
         self.is_asked(node) || self.awaited_since.contains_key(&node)
@@ -67,24 +90,41 @@ impl Confirmations {
     /// Records the number of the message that has the prepared assignments.
     pub fn sent(&mut self, node: NodeId, number: u64) {
         if let Some(views) = self.nodes.get_mut(&node) {
-            for (_, first) in Arc::make_mut(views).asked.values_mut() {
+            let NodeViews { asked, guards, .. } = Arc::make_mut(views);
+            for (_, first) in asked.values_mut() {
                 first.get_or_insert(number);
+            }
+            for answer in guards.values_mut() {
+                if let GuardAnswer::Asked(first) = answer {
+                    first.get_or_insert(number);
+                }
             }
         }
     }
 
-    /// Whether a node has yet to confirm the addresses of a service.
+    /// Whether a node has yet to confirm the addresses or a guard of a service.
     pub fn is_asked(&self, node: NodeId) -> bool {
-        self.nodes.get(&node).is_some_and(|views| !views.asked.is_empty())
+        self.nodes.get(&node).is_some_and(|views| {
+            !views.asked.is_empty() || views.guards.values().any(|own| *own != GuardAnswer::Confirmed)
+        })
     }
 
     /// Records that the messages up to this number are in effect on a node. Returns whether that matters for rollouts.
     pub fn acknowledged(&mut self, node: NodeId, number: u64) -> bool {
         let matters = self.awaited_since.contains_key(&node) || self.is_asked(node);
         if let Some(views) = self.nodes.get_mut(&node) {
-            let NodeViews { confirmed, asked } = Arc::make_mut(views);
+            let NodeViews {
+                confirmed,
+                asked,
+                guards,
+            } = Arc::make_mut(views);
             let done = asked.extract_if(.., |_, (_, first)| first.is_some_and(|first| first <= number));
             confirmed.extend(done.map(|(id, (view, _))| (id, view)));
+            for answer in guards.values_mut() {
+                if matches!(*answer, GuardAnswer::Asked(Some(first)) if first <= number) {
+                    *answer = GuardAnswer::Confirmed;
+                }
+            }
         }
         // A node that answers only outdated messages must not hold a rollout without end.
         if !self.is_asked(node) {
@@ -126,6 +166,12 @@ impl Confirmations {
     /// The last endpoint information of a service that a node has confirmed during a rollout.
     pub fn view(&self, node: NodeId, service: ServiceId) -> Option<&Arc<ServiceEndpoints>> {
         self.nodes.get(&node)?.confirmed.get(&service)
+    }
+
+    /// Whether a node has confirmed the guard for which a service waits.
+    pub(crate) fn has_guard(&self, node: NodeId, service: &Service) -> bool {
+        let answer = guard_key(service).and_then(|key| self.nodes.get(&node)?.guards.get(&key));
+        answer == Some(&GuardAnswer::Confirmed)
     }
 
     /// Since when rollouts have waited for a node to confirm the newest information.

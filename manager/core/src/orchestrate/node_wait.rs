@@ -1,7 +1,7 @@
 //! Lets a rollout wait until the nodes that send clients to its service have put the new addresses into effect.
 //!
 //! A rollout stops a ready task only when these nodes know its successor, and ends only when they use no stopped task. A node that is
-//! down holds nothing up, and a silent one only for [`PATIENCE`].
+//! down holds nothing up, and a silent one only for [`PATIENCE`]. A new login or `allow` waits for the same answers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,6 +15,7 @@ use model::{NodeId, ServiceId, TaskId, Timestamp};
 use super::Wake;
 use super::begun::of_rollout;
 use crate::network::confirmations::Confirmations;
+use crate::network::routes::serves_routes;
 use crate::nodes::node_health::heartbeat_for;
 use crate::state::volumes::host_names;
 use crate::state::{Scratch, State};
@@ -224,6 +225,43 @@ impl<'a> NodeWait<'a> {
                     u.awaited_nodes = nodes;
                 }
             });
+        }
+    }
+
+    /// Ends the wait for a new guard when each proxy has confirmed it. No node is passed over while its host answers, because a proxy
+    /// serves its earlier routes also without a daemon.
+    pub(super) fn confirm_guard(&mut self, scratch: &mut Scratch, id: ServiceId, wake: &mut Wake) {
+        let Some(service) = scratch.service(id).filter(|s| s.guard_wait.is_some()).cloned() else {
+            return;
+        };
+        let may_serve = |node: &&Arc<Node>| match node.status.state {
+            NodeState::Ready | NodeState::Disconnected => true,
+            NodeState::Down => node.status.host_answers,
+            NodeState::Unknown => false,
+        };
+        let (mut wait, mut is_over, mut late) = (service.guard_wait.clone(), true, Vec::new());
+        for node in scratch.nodes().filter(may_serve) {
+            if let Some(all) = self.confirmations
+                && serves_routes(scratch, node)
+                && !all.has_guard(node.id, &service)
+            {
+                is_over = false;
+                self.awaited.insert(node.id);
+                let late_at = all.awaited_since(node.id).unwrap_or(self.now) + NAMED_AFTER;
+                if late_at <= self.now {
+                    late.push(node.id);
+                } else {
+                    wake.at(late_at);
+                }
+            }
+        }
+        if is_over {
+            wait = None;
+        } else if let Some(wait) = &mut wait {
+            wait.late_nodes = names(scratch, late.into_iter()).unwrap_or_default();
+        }
+        if wait != service.guard_wait && scratch.has_room(id) {
+            scratch.edit_service(id, |s| s.guard_wait = wait);
         }
     }
 

@@ -32,6 +32,7 @@ pub(super) fn is_enough(
     };
     // One of the `others` keeps the wait open until the service is healthy.
     if is_needed(DependencyCondition::Completed)
+        || view.service.unconfirmed_guard().is_some()
         || leftovers(state, view.service).next().is_some()
         || job.is_some_and(|job| needs(job, DependencyCondition::Healthy))
         || !(has_started(view) || has_outdated_attempt(state, view.service))

@@ -13,7 +13,7 @@ use model::units::format_duration;
 
 use super::{Outcome, Part, ServiceReport};
 use crate::deploys::nodes::{self, NodeHold};
-use crate::deploys::{ServiceResult, unmet};
+use crate::deploys::{ServiceResult, UNGUARDED, unmet};
 use crate::network::routes::service_named;
 use crate::stacks::way_back::last_good;
 use crate::state::deploy_records::goes_back;
@@ -86,6 +86,10 @@ pub(super) fn of_part(state: &State, part: &Part<'_>, may_quote: bool, now: Time
     let hold = has_all_tasks.then(|| nodes::hold(state, view, now)).flatten();
     let warning = if let Some(result) = part.excused.filter(|own| own.trouble().is_some()) {
         trouble(result)
+    } else if outcome == Outcome::Running
+        && let Some(text) = of_late_guard(view.service)
+    {
+        text
     } else if let Some(NodeHold::Awaited(node)) = hold {
         let host = host_name(state, node);
         format!(
@@ -112,6 +116,17 @@ pub(super) fn of_part(state: &State, part: &Part<'_>, may_quote: bool, now: Time
         task: may_be_cause.then(blamed).flatten(),
         stable_at: view.succeeds_at().filter(|at| is_watched && *at > now),
     }
+}
+
+/// Names the nodes that are late with a new guard of a service.
+fn of_late_guard(service: &Service) -> Option<String> {
+    let nodes = &service.unconfirmed_guard()?.late_nodes;
+    (!nodes.is_empty()).then(|| {
+        format!(
+            "{nodes} did not confirm the new login or allow list of {}, so visitors may still get in there: start the daemon there, or read its log",
+            service.spec.name
+        )
+    })
 }
 
 /// A wanted task whose state is only the last report of a silent node, and the name of that node.
@@ -222,6 +237,9 @@ fn of_trouble(state: &State, part: &Part<'_>, result: ServiceResult, now: Timest
             ),
             (None, None) => format!("service {name} waits in the background"),
         };
+    }
+    if let Some(text) = of_late_guard(service).filter(|_| result == UNGUARDED) {
+        return text;
     }
     if result == ServiceResult::Crashes {
         let site = (service.open_handovers().find(|h| !h.is_of_ports() && !h.is_withheld)).map(|handover| format!(

@@ -14,7 +14,7 @@ use super::apply::naming_oldest_revision;
 use super::budget::Budget;
 use super::occasion::Occasion;
 use super::stack_history;
-use super::{image_choices, login_moves, moved_routes};
+use super::{guard_waits, image_choices, login_moves, moved_routes};
 use crate::txn::{Action, Change, Txn};
 
 /// A copy of the state for one decision, which records the changed objects.
@@ -195,6 +195,17 @@ impl Scratch {
         }
     }
 
+    /// Lets each service to which the decision has given a new login or `allow` wait for the proxies.
+    fn record_new_guards(&mut self) {
+        for id in Vec::from_iter(self.touched_services()) {
+            if let Some(service) = self.now.service(id)
+                && let Some(wait) = guard_waits::begun(&self.origin, service)
+            {
+                self.edit_service(id, |s| s.guard_wait = Some(wait));
+            }
+        }
+    }
+
     /// Records when the images of the written services were chosen, and of those that a deploy has sent unchanged.
     fn record_image_choices(&mut self) {
         let sent = self.occasion.sent.iter().filter_map(|key| {
@@ -246,6 +257,7 @@ impl Scratch {
     /// keep the objects that the other actions replace.
     pub fn into_txn(mut self) -> Txn {
         self.record_moved_routes();
+        self.record_new_guards();
         self.record_image_choices();
         self.record_stacks();
         let mut txn = Txn {

@@ -1,6 +1,5 @@
 //! Streams of assignments: each node gets its tasks and all objects that they need, and then every change of them.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -8,7 +7,6 @@ use manager_core::assignments::{self, IngressDiffs, Rounds, Views};
 use manager_core::network::challenge_acks::ChallengeAcks;
 use manager_core::network::confirmations::{ASK_AGAIN_AFTER, Confirmations};
 use manager_core::network::connection_drains::ConnectionDrains;
-use manager_core::network::route_acks::RouteAcks;
 use manager_core::{State, upgrade};
 use model::assignment::AssignmentSet;
 use model::{NodeId, Timestamp};
@@ -42,8 +40,6 @@ const PAUSE_MIN: Duration = Duration::from_millis(1);
 const TAKE_LIMIT: Duration = Duration::from_millis(250);
 /// Maximum time to wait until all agents have confirmed that they stop their tasks, when the cluster is removed.
 const LEAVE_LIMIT: Duration = Duration::from_secs(5);
-/// Maximum time for which a request waits until the proxies have a new guard of a route.
-const GUARD_LIMIT: Duration = Duration::from_secs(10);
 
 /// The assignment streams of all nodes.
 pub(crate) struct Assignments {
@@ -57,8 +53,7 @@ pub(crate) struct Assignments {
     drains: Mutex<ConnectionDrains>,
     /// The addresses of services in a rollout that each node has put into effect.
     pub(crate) confirmations: Mutex<Confirmations>,
-    routes: Mutex<RouteAcks>,
-    /// Changes when a node has given an answer for which a rollout or a request may wait.
+    /// Changes when a node has given an answer for which a rollout may wait.
     pub(crate) addresses_confirmed: watch::Sender<()>,
     /// The ACME challenges that each node answers.
     pub(crate) challenges: Mutex<ChallengeAcks>,
@@ -93,7 +88,6 @@ impl Assignments {
             lists: Mutex::default(),
             ingress_diffs: Mutex::default(),
             drains: Mutex::default(),
-            routes: Mutex::default(),
             confirmations: Mutex::default(),
             addresses_confirmed: watch::Sender::default(),
             challenges: Mutex::default(),
@@ -144,7 +138,6 @@ impl Assignments {
         }
         self.challenges.lock().open(node);
         self.confirmations.lock().open(node);
-        self.routes.lock().open(node);
         let mut sent = SentAssignments {
             node,
             stream: self.drains.lock().open(node),
@@ -235,7 +228,6 @@ impl Assignments {
             full || whole != AssignmentsMessage::default(),
         );
         let asks = self.confirmations.lock().prepare(sent.node, &state, &wanted);
-        let asks = asks || self.routes.lock().is_asked(sent.node);
         let (mut message, free) = self.drains.lock().send(stream, &wanted, is_news || asks);
         self.sessions.wake(&free);
         let number = self.drains.lock().last(stream);
@@ -244,7 +236,6 @@ impl Assignments {
             && (self.challenges.lock()).send(sent.node, wanted.ingress.as_ref(), number);
         if asks && number != 0 {
             self.confirmations.lock().sent(sent.node, number);
-            self.routes.lock().sent(sent.node, state.index(), number);
         }
         if is_leaving || has_challenge || asks {
             message.acknowledge = number;
@@ -285,8 +276,7 @@ impl Assignments {
         if self.challenges.lock().acknowledged(node, number) {
             self.challenge_confirmed.notify_one();
         }
-        let has_routes = self.routes.lock().acknowledged(node, number);
-        if self.confirmations.lock().acknowledged(node, number) || has_routes {
+        if self.confirmations.lock().acknowledged(node, number) {
             self.addresses_confirmed.send_replace(());
         }
         let mut concerned = self.drains.lock().acknowledged(node, number);
@@ -295,31 +285,6 @@ impl Assignments {
         }
         self.sessions.wake(&concerned);
         Ok(())
-    }
-
-    /// Waits at most [`GUARD_LIMIT`] until the proxies of `nodes` have the routes of `state`. Returns the nodes that may lack them.
-    pub(crate) async fn confirm_routes(
-        &self,
-        state: &State,
-        mut nodes: BTreeSet<NodeId>,
-    ) -> BTreeSet<NodeId> {
-        // Until then, a message may have the routes of an earlier state.
-        tokio::time::sleep(assignments::views_age(state.node_count())).await;
-        let mut answers = self.addresses_confirmed.subscribe();
-        self.routes.lock().ask(state, &nodes);
-        let mut asking = tokio::time::interval(ASK_AGAIN_AFTER);
-        let is_silent = |node: &NodeId| state.node(*node).is_none_or(|own| own.status.is_silent());
-        let all = async {
-            while !nodes.iter().all(is_silent) {
-                tokio::select! {
-                    _ = asking.tick() => self.sessions.wake(&nodes),
-                    _ = answers.changed() => {}
-                }
-                nodes.retain(|node| self.routes.lock().is_asked(*node));
-            }
-        };
-        let _ = tokio::time::timeout(GUARD_LIMIT, all).await;
-        nodes
     }
 
     /// Tells all nodes to stop their tasks, and waits at most [`LEAVE_LIMIT`] until the nodes have confirmed that.

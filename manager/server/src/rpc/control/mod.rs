@@ -71,34 +71,7 @@ impl ControlRpc {
         origin: RequestOrigin,
         decide: impl FnMut(&State, Timestamp, &mut RandomIds) -> Result<Admitted, Refusal> + Send + 'static,
     ) -> Result<(Admitted, u64), Status> {
-        let before = self.manager.known_state();
-        let (mut admitted, version) = self.manager.write(origin, decide).await?;
-        if let Some(before) = before {
-            // A repeated request finds its change in the state already, and the proxies may still lack it.
-            let is_repeated = before.index() >= version;
-            let before = if is_repeated { Arc::default() } else { before };
-            let warning = Box::pin(self.await_guards(before, &admitted.keys)).await;
-            admitted.warnings.extend(warning);
-        }
-        Ok((admitted, version))
-    }
-
-    /// Waits until the proxies enforce the guards that a change has given to routes. Returns a warning if some may not.
-    async fn await_guards(&self, before: Arc<State>, keys: &[model::object::Key]) -> Option<String> {
-        let cluster = self.manager.cluster()?;
-        let after = cluster.log.read();
-        let nodes = manager_core::network::route_acks::concerned(&before, &after, keys);
-        drop(before);
-        if nodes.is_empty() {
-            return None;
-        }
-        let late = cluster.dispatcher.assignments.confirm_routes(&after, nodes).await;
-        let first = after.node(*late.first()?)?;
-        Some(format!(
-            "{} of the nodes, such as {}, did not confirm the new login or allow list, so visitors may still get in there: start the daemon there, or read its log",
-            late.len(),
-            first.description.hostname
-        ))
+        self.manager.write(origin, decide).await
     }
 }
 
