@@ -232,6 +232,8 @@ kinds! {
     PortClosed = "port_closed", 60;
     /// Many requests of a route fail.
     RouteFails = "route_fails", 300;
+    /// Routes with `allow` refuse the clients of a trusted proxy that nobody has confirmed.
+    ProxyUnconfirmed = "proxy_unconfirmed", 0;
     /// A certificate ends soon, or browsers refuse it.
     CertificateEnds = "certificate_ends", 600;
     /// The authority issues no certificate.

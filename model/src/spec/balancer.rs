@@ -14,3 +14,14 @@ pub struct BalancerSettings {
     /// The path at which each proxy tells whether its node should get traffic.
     pub health_path: Option<String>,
 }
+
+impl BalancerSettings {
+    /// What it means that these trusted proxies are unconfirmed; `None` if all of them use the PROXY protocol.
+    pub fn trust_warning(&self, unconfirmed: &[IpNet]) -> Option<String> {
+        let passes_tcp = |net: &IpNet| self.proxy_protocol.iter().any(|senders| senders.contains(net));
+        let net = unconfirmed.iter().find(|net| !passes_tcp(net))?;
+        Some(format!(
+            "routes with allow refuse the clients of {net}, because behind a balancer that passes TCP each client could name any address. If the trusted proxies write X-Forwarded-For themselves, run `rswarm swarm update --proxies-read-http`; else use --proxy-protocol instead"
+        ))
+    }
+}

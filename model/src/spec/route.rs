@@ -167,6 +167,11 @@ impl ServiceSpec {
         });
         self.routes.iter().cloned().chain(labelled).collect()
     }
+
+    /// Whether a route admits only the clients of some subnets.
+    pub fn has_allow_list(&self) -> bool {
+        self.routes.iter().any(|route| !route.allow.is_empty())
+    }
 }
 
 /// The parts of the URL of a forward login or of an error page, `http://SERVICE[:PORT][/PATH]`.

@@ -133,6 +133,19 @@ fn failing_route(watch: &mut Watch) {
     watch.observed.routes = Some(BTreeMap::from([("a.test".into(), figures)]));
 }
 
+fn allow_behind_balancer(watch: &mut Watch) {
+    let mut cluster = (**watch.state.cluster().unwrap()).clone();
+    cluster.ingress.balancer.unconfirmed_proxies = vec!["192.0.2.0/24".parse().unwrap()];
+    watch.put(Object::Cluster(cluster.into()));
+    watch.service(1, "shop", |service| {
+        Arc::make_mut(&mut service.spec).routes.push(Route {
+            host: "a.test".into(),
+            allow: vec!["10.0.0.0/8".parse().unwrap()],
+            ..Route::default()
+        });
+    });
+}
+
 fn record(watch: &mut Watch, entry: AccessEntry) {
     let (id, meta) = (AccessId(1), Meta::default());
     watch.put(Object::Access(Arc::new(Access { id, meta, entry })));
@@ -367,6 +380,7 @@ fn provoke(w: &mut Watch, kind: K) {
             facts(w, |f| f.closed_ports = vec![model::TaskId(7)]);
         }
         K::RouteFails => { failing_route(w); w.task(1, Running, |_| ()); }
+        K::ProxyUnconfirmed => { allow_behind_balancer(w); w.task(1, Running, |_| ()); }
         K::CertificateEnds => w.observed.certificates = Some([("a.test".into(), GivenCertificate::default())].into()),
         K::CertificateNotIssued => refused_certificate(w),
         K::StandbyLate => volume(w, |v, _| v.upkeep.is_late = true),

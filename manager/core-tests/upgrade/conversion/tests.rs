@@ -92,6 +92,17 @@ impl Sim {
 }
 
 #[test]
+fn the_trusted_proxies_of_an_earlier_release_need_a_confirmation() {
+    let mut sim = Sim::new(1);
+    let mut cluster = (**sim.state.cluster().unwrap()).clone();
+    cluster.ingress.trusted_proxies = vec!["192.0.2.0/24".parse().unwrap()];
+    sim.stores(Object::Cluster(Arc::new(cluster)));
+    sim.converts_from(8);
+    let ingress = &sim.state.cluster().unwrap().ingress;
+    assert_eq!(ingress.balancer.unconfirmed_proxies, ingress.trusted_proxies);
+}
+
+#[test]
 fn a_prune_leaves_each_secret_that_no_deploy_is_known_to_have_made() {
     // Level 4 has no history, so only a later deploy shows which secrets the files have.
     for (level, is_declared_again, wanted) in [

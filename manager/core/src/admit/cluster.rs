@@ -197,7 +197,8 @@ pub fn update_cluster(
                     .as_ref()
                     .is_some_and(|new| new.proxy_protocol.is_some())
             {
-                warnings.extend(balancer::trust_warning(&cluster.ingress.balancer));
+                let own = &cluster.ingress.balancer;
+                warnings.extend(own.trust_warning(&own.unconfirmed_proxies));
             }
         }
         let (address, driver) = (

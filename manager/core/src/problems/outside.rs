@@ -1,8 +1,8 @@
-//! The problems with what the leader calls outside the cluster: followed repositories and images, credential helpers, and receivers.
+//! The problems with things outside the cluster: followed repositories and images, credential helpers, receivers, and load balancers.
 
 use model::problem::ProblemKind as K;
 
-use super::findings::{Findings, object};
+use super::findings::{Findings, object, service_object};
 use super::observed::Observed;
 use crate::state::State;
 
@@ -36,8 +36,27 @@ fn renewals(state: &State, observed: &Observed<'_>, out: &mut Findings) {
     }
 }
 
+fn trusted_proxies(state: &State, out: &mut Findings) {
+    let balancer = state.cluster().map(|cluster| &cluster.ingress.balancer);
+    let Some(cause) = balancer.and_then(|own| own.trust_warning(&own.unconfirmed_proxies)) else {
+        return;
+    };
+    for service in state.services().filter(|service| service.spec.has_allow_list()) {
+        let name = &service.spec.name;
+        let summary = format!("Routes of service {name} refuse the clients of a load balancer");
+        out.add(
+            K::ProxyUnconfirmed,
+            service_object(service),
+            summary,
+            "rswarm info".into(),
+        )
+        .because(&cause);
+    }
+}
+
 pub(super) fn find(state: &State, observed: &Observed<'_>, out: &mut Findings) {
     renewals(state, observed, out);
+    trusted_proxies(state, out);
     for follow in state.follows().filter(|follow| follow.paused.is_empty()) {
         // A parent reports the outage of the server for all its children.
         let parent = follow.parent.as_ref().and_then(|name| state.follow(false, name));

@@ -31,7 +31,11 @@ fn convert(scratch: &mut Scratch, now: Timestamp) {
     let Some(cluster) = scratch.cluster().filter(|own| own.level < Level::OURS).cloned() else {
         return;
     };
+    // Nobody has said whether these proxies read HTTP.
+    let mut ingress = cluster.ingress.clone();
+    ingress.balancer.unconfirmed_proxies = ingress.trusted_proxies.clone();
     scratch.put(Object::Cluster(Arc::new(Cluster {
+        ingress,
         level: Level::OURS,
         converted_at: Some(now),
         ..(*cluster).clone()

@@ -107,6 +107,10 @@ pub(super) async fn run(client: &Client, args: &UpgradeArgs) -> Result<(), Fail>
             "When all managers run it, the cluster converts its state. From then on, this command puts no earlier release back.",
         );
     }
+    let about_proxies = about_trusted_proxies(client).await.map_err(unchanged)?;
+    if let Some(warning) = &about_proxies {
+        render::warn(warning);
+    }
     if args.dry_run {
         return Ok(());
     }
@@ -139,6 +143,9 @@ pub(super) async fn run(client: &Client, args: &UpgradeArgs) -> Result<(), Fail>
     interrupts
         .allow(conclude(client, chosen.len(), &version, args.timeout))
         .await?;
+    if let Some(warning) = &about_proxies {
+        render::warn(warning);
+    }
     // The upgrade has succeeded, also if the managers do not answer this question.
     if stored == Level::PREVIOUS
         && !client
@@ -150,6 +157,18 @@ pub(super) async fn run(client: &Client, args: &UpgradeArgs) -> Result<(), Fail>
         render::warn(&warning);
     }
     Ok(())
+}
+
+/// The step that routes with `allow` need after the conversion, which leaves all trusted proxies unconfirmed.
+async fn about_trusted_proxies(client: &Client) -> Result<Option<String>, Fail> {
+    let cluster = client.cluster().await?;
+    let warning = (cluster.ingress.balancer).trust_warning(&cluster.ingress.trusted_proxies);
+    let Some(warning) = warning.filter(|_| cluster.level < Level::OURS) else {
+        return Ok(None);
+    };
+    let services = client.services(&[]).await?;
+    let is_needed = services.iter().any(|(service, ..)| service.spec.has_allow_list());
+    Ok(is_needed.then(|| format!("once the cluster has converted its state, {warning}")))
 }
 
 /// The services that could fail over until the conversion gave their host paths a home.

@@ -127,20 +127,6 @@ pub(crate) fn set_trusted(settings: &mut IngressSettings, subnets: &[IpNet]) {
     (settings.trusted_proxies, settings.balancer.unconfirmed_proxies) = (new, unconfirmed);
 }
 
-/// A warning about the trusted proxies that nobody has confirmed.
-pub(crate) fn trust_warning(settings: &BalancerSettings) -> Option<String> {
-    let passes_tcp = |net: &IpNet| {
-        settings
-            .proxy_protocol
-            .iter()
-            .any(|senders| senders.contains(net))
-    };
-    let net = settings.unconfirmed_proxies.iter().find(|net| !passes_tcp(net))?;
-    Some(format!(
-        "routes with allow refuse the clients of {net}, because behind a balancer that passes TCP each client could name any address. If the trusted proxies write X-Forwarded-For themselves, run `rswarm swarm update --proxies-read-http`; else use --proxy-protocol instead"
-    ))
-}
-
 /// The secret of the default certificate, if a transaction chooses it or gives it new content. The caller checks that content.
 ///
 /// # Errors
