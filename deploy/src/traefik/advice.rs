@@ -31,7 +31,10 @@ pub(super) fn advise(settings: &[&TraefikSetting], report: &mut Report) {
         .map(|email| format!(" --acme-email {email}"))
         .unwrap_or_default();
     let acme = format!("--acme {directory}{email}");
-    let trusted = format!("--trusted-proxies {}", subnets("forwardedheaders.trustedips"));
+    let trusted = format!(
+        "--trusted-proxies {} --proxies-read-http",
+        subnets("forwardedheaders.trustedips")
+    );
     let senders = format!("--proxy-protocol {}", subnets("proxyprotocol.trustedips"));
     let mut all = BTreeMap::new();
     for setting in settings.iter().filter(|setting| setting.value != "false") {
@@ -47,7 +50,10 @@ pub(super) fn advise(settings: &[&TraefikSetting], report: &mut Report) {
                 };
                 more.into_iter().chain([(acme.as_str(), "")]).collect()
             }
-            ["entrypoints", _, "forwardedheaders", "trustedips" | "insecure"] => vec![(trusted.as_str(), "")],
+            ["entrypoints", _, "forwardedheaders", "trustedips" | "insecure"] => vec![(
+                trusted.as_str(),
+                ", if these proxies write X-Forwarded-For themselves",
+            )],
             ["entrypoints", _, "proxyprotocol", ..] => {
                 vec![(
                     senders.as_str(),

@@ -326,7 +326,7 @@ impl<'a> MiddlewareWalk<'a> {
             .request_headers
             .contains_key("x-forwarded-proto");
         if claims_https && self.found.schemes != Schemes::Https {
-            self.note(login, "a login server does not get the X-Forwarded-Proto of an earlier middleware, but the real scheme: if another proxy ends TLS, name it with `rswarm swarm update --trusted-proxies`");
+            self.note(login, "a login server does not get the X-Forwarded-Proto of an earlier middleware, but the real scheme: if another proxy ends TLS, name it with `rswarm swarm update --trusted-proxies SUBNETS --proxies-read-http`");
         }
     }
 

@@ -397,7 +397,7 @@ fn each_static_setting_is_followed_or_refused() {
         (
             "",
             "--entrypoints.e.forwardedHeaders.trustedIPs=::1",
-            "{} # --trusted-proxies ::1",
+            "{} # --trusted-proxies ::1 --proxies-read-http",
         ),
         (
             "",
