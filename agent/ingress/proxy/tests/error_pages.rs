@@ -89,10 +89,10 @@ async fn a_server_of_pages_gets_no_credentials_and_may_fail() {
         path: "/sign_in?rd={url}".into(),
     };
     proxy.edit_rules(|rules| rules.error_pages[0].1 = page).await;
-    let _client = proxy.begin("GET /a?b=1&c", "").await;
+    let _client = proxy.begin("GET /ä?b=1&c", "").await;
     let (_, question) = pages.next().await;
     assert!(
-        question.starts_with("GET /sign_in?rd=http%3A%2F%2Fa.test%2Fa%3Fb%3D1%26c "),
+        question.starts_with("GET /sign_in?rd=http%3A%2F%2Fa.test%2F%C3%A4%3Fb%3D1%26c "),
         "{question}"
     );
 }

@@ -89,6 +89,7 @@ async fn no_spelling_of_a_path_gets_around_its_login() {
     for (path, status) in [
         ("/admin/users", 401),
         ("/%61dmin", 401),
+        ("/admin/köln?ö", 401),
         ("/ADMIN/users", 400),
         ("/admin;x/users", 400),
         ("/;x/admin", 400),
@@ -157,15 +158,16 @@ async fn a_login_server_admits_or_answers_and_only_it_sets_its_headers() {
         [Some("ann"), None, None, Some("hi")]
     );
 
-    client.send(&head("GET /", "")).await;
-    connection.read_until("\r\n\r\n").await;
+    client.send(&head("GET /köln?ö", "")).await;
+    let question = connection.read_until("\r\n\r\n").await;
+    assert_eq!(field(&question, "x-forwarded-uri"), Some("/köln?ö"));
     connection
-        .send("HTTP/1.1 302 Found\r\nlocation: https://login.test/\r\ncontent-length: 2\r\n\r\ngo")
+        .send("HTTP/1.1 302 Found\r\nlocation: https://login.test/?rd=köln\r\ncontent-length: 2\r\n\r\ngo")
         .await;
     let answer = client.answer().await;
     assert_eq!(
         (answer.status, field(&answer.head, "location"), &*answer.body),
-        (302, Some("https://login.test/"), "go")
+        (302, Some("https://login.test/?rd=köln"), "go")
     );
     assert_eq!(backend.requests.load(SeqCst), 1);
 }

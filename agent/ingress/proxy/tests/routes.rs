@@ -81,6 +81,43 @@ async fn a_challenge_comes_before_subnets_and_redirects_and_only_a_trusted_proxy
 }
 
 #[tokio::test]
+async fn a_path_in_utf_8_is_redirected_and_stripped() {
+    let backend = TestBackend::start("a").await;
+    let mut proxy = TestProxy::start(&backend.specs()).await;
+    for (redirect_to, https_only, target, wanted) in [
+        (None, true, "/shop/ä?ö", "https://a.test/shop/ä?ö"),
+        (
+            Some("b.test"),
+            false,
+            "/shop/x/../%61ä?ö",
+            "http://b.test/shop/aä?ö",
+        ),
+        (None, false, "/shop?ö", "/shop/?ö"),
+    ] {
+        proxy
+            .edit_route(|route| {
+                (route.path, route.strip_path) = ("/shop".into(), true);
+                (route.redirect_to, route.https_only) = (redirect_to.map(Into::into), https_only);
+            })
+            .await;
+        let answer = proxy.get(target, "").await;
+        assert_eq!(
+            (answer.status, field(&answer.head, "location")),
+            (308, Some(wanted))
+        );
+    }
+    let backend = RawBackend::start("b").await;
+    let mut proxy = TestProxy::start(std::slice::from_ref(&backend.1)).await;
+    proxy
+        .edit_route(|route| (route.path, route.strip_path) = ("/shop".into(), true))
+        .await;
+    let _client = proxy.begin("GET /shop/ä", "").await;
+    let (_, seen) = backend.next().await;
+    assert!(seen.starts_with("GET /ä "), "{seen}");
+    assert_eq!(field(&seen, "x-forwarded-prefix"), Some("/shop"));
+}
+
+#[tokio::test]
 async fn a_sticky_client_keeps_its_backend_on_every_proxy_until_the_backend_leaves() {
     let backends = [
         TestBackend::start("a").await.spec.clone(),
