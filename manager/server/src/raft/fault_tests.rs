@@ -523,3 +523,51 @@ async fn m19_a_manager_on_a_full_disk_reports_that_at_once_and_can_be_stopped() 
     assert!(log.read().config(model::ConfigId(1000)).is_some());
     log.close().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn m19_a_full_disk_with_btrfs_takes_entries_and_holds_up_no_start() {
+    let dir = tempfile::tempdir().unwrap();
+    let run = |script: &str| {
+        let mut shell = Command::new("sh");
+        let status = shell.args(["-c", script]).current_dir(&dir).status();
+        assert!(status.unwrap().success(), "{script}");
+    };
+    let fill = "for size in 1M 64k 4k 4k; do dd if=/dev/zero bs=$size count=20000 >>disk/ballast 2>/dev/null; sync -f disk; done";
+    run("truncate -s 200m image && mkfs.btrfs -q image && mkdir disk && mount -o loop image disk");
+    let raft = dir.path().join("disk/raft");
+    let keys = KeyRing::create(&raft, None).unwrap();
+    let log = Log::bootstrap(&raft, 5, no_connections(), keys, model::NodeId(1), "");
+    let log = log.await.unwrap();
+    for id in 1..=3 {
+        // A program takes each block that becomes free.
+        run(fill);
+        log.propose(config(id, vec![1])).await.unwrap();
+    }
+    log.close().await;
+    drop(log);
+
+    // After a snapshot, btrfs needs a new block for the next write.
+    run("rm disk/ballast disk/raft/reserve && sync -f disk && btrfs -q subvolume snapshot -r disk disk/past");
+    run(fill);
+    let log = tokio::time::timeout(LIMIT, Log::open(&raft, no_connections(), ring(&raft)));
+    let log = log.await.unwrap().unwrap();
+    let refusal = log.propose(config(4, vec![1])).await;
+    assert!(
+        matches!(refusal, Err(ProposeError::DiskFull { .. })),
+        "{refusal:?}"
+    );
+    run("rm disk/ballast && sync -f disk");
+    let mut disk = log.disk();
+    let freed = tokio::time::timeout(LIMIT, disk.wait_for(|state| *state == DiskState::Ok));
+    drop(freed.await.unwrap().unwrap());
+    assert!(
+        log.read_latest()
+            .await
+            .unwrap()
+            .config(model::ConfigId(3))
+            .is_some()
+    );
+    log.propose(config(5, vec![1])).await.unwrap();
+    log.close().await;
+    run("umount -l disk");
+}

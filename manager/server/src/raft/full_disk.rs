@@ -12,7 +12,8 @@ use proto::raft as w;
 use super::Log;
 use super::leader_transfer::transfer;
 use super::storage::disk_state::{DiskState, RETRY_WHEN_FULL};
-use super::storage::reserve;
+use super::storage::reserve::lacks_space;
+use super::storage::segment::SEGMENT_BYTES;
 
 /// Time after which a leader with a full disk asks again for another leader.
 const TRANSFER_AGAIN: Duration = Duration::from_secs(6);
@@ -29,8 +30,9 @@ impl Log {
 
     /// Whether the disk allows the proposal of this transaction, whose entry has so many `bytes`.
     pub(super) fn has_room_for(&self, txn: &Txn, bytes: usize) -> bool {
-        // An entry that waits for space holds up all later ones, also the command that would free it.
-        if !reserve::can_store(&self.dir, bytes as u64) {
+        // A large entry may not fit into the reserve. It would then wait, and hold up the command that frees space.
+        let bytes = bytes as u64;
+        if bytes > SEGMENT_BYTES / 2 && matches!(lacks_space(&self.dir, bytes + SEGMENT_BYTES), Ok(true)) {
             return false;
         }
         match self.disk_state() {

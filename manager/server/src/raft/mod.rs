@@ -289,7 +289,7 @@ impl Log {
     }
 
     /// Opens the Raft log in `dir`. If this manager is the only one, it is already the leader when this function
-    /// returns. Otherwise, the function does not wait for the other managers.
+    /// returns, unless its disk is full. The function waits neither for other managers nor for free space.
     ///
     /// # Errors
     /// [`LogOpenError`] when the log is damaged or in use.
@@ -305,18 +305,25 @@ impl Log {
             });
         }
         let log = Self::start(dir, id, connections, keys).await?;
-        // A log that is not initialized is still empty, and the leader will fill it.
-        if log.raft.is_initialized().await.map_err(raft_error)? {
-            // The state of the core is read, because the metrics may not be complete yet.
-            let voters = log.raft.with_raft_state(|state| {
-                let effective = state.membership_state.effective();
-                effective.membership().voter_ids().collect::<Vec<u64>>()
-            });
-            if voters.await.map_err(raft_error)? == [id] {
-                log.lead_alone().await?;
-            }
+        let mut disk = log.disk();
+        tokio::select! {
+            result = log.lead_if_alone() => result?,
+            // The daemon must answer the commands that free space. The election follows by itself.
+            Ok(_) = disk.wait_for(|state| *state == DiskState::Full) => {}
         }
         Ok(log)
+    }
+
+    async fn lead_if_alone(&self) -> Result<(), LogOpenError> {
+        // The state of the core is read, because the metrics may not be complete yet. An empty log has no voters.
+        let voters = self.raft.with_raft_state(|state| {
+            let effective = state.membership_state.effective();
+            effective.membership().voter_ids().collect::<Vec<u64>>()
+        });
+        if voters.await.map_err(raft_error)? == [self.id] {
+            self.lead_alone().await?;
+        }
+        Ok(())
     }
 
     async fn start(

@@ -5,11 +5,19 @@ use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 
-use super::segment::SEGMENT_BYTES;
+use rustix::fs::{FallocateFlags, IFlags};
 
 /// Path of the reserve in the folder of a log.
 pub(super) fn path_in(dir: &Path) -> PathBuf {
     dir.join("reserve")
+}
+
+/// Gives an empty file its blocks, so that writes to it also succeed on a full disk.
+pub(super) fn allocate(file: &File, bytes: u64) -> io::Result<()> {
+    // Without this flag, btrfs needs a new block for each write. Other file systems refuse it.
+    let _ = rustix::fs::ioctl_getflags(file)
+        .and_then(|flags| rustix::fs::ioctl_setflags(file, flags | IFlags::NOCOW));
+    Ok(rustix::fs::fallocate(file, FallocateFlags::empty(), 0, bytes)?)
 }
 
 /// Creates a reserve of `bytes`, unless it exists. It needs twice as much free space, so that it never takes the space that it has just
@@ -23,20 +31,14 @@ pub(super) fn renew(dir: &Path, bytes: u64) -> io::Result<()> {
         return Err(io::ErrorKind::StorageFull.into());
     }
     let (mut temporary, file) = files::TemporaryFile::create(dir.join("reserve.seg.tmp"), files::PRIVATE)?;
-    rustix::fs::fallocate(&file, rustix::fs::FallocateFlags::empty(), 0, 2 * bytes)?;
+    allocate(&file, 2 * bytes)?;
     file.set_len(bytes)?;
     file.sync_all()?;
     temporary.rename(&path_in(dir))
 }
 
-/// Whether the log in `dir` can store an entry of so many `bytes`. The reserve is for entries of at most half a segment, and a larger one
-/// needs free space for a segment of its own.
-pub(crate) fn can_store(dir: &Path, bytes: u64) -> bool {
-    bytes <= SEGMENT_BYTES / 2 || !matches!(lacks_space(dir, bytes + SEGMENT_BYTES), Ok(true))
-}
-
 /// Whether the disk has fewer free bytes than these. Some file systems report no size.
-fn lacks_space(dir: &Path, bytes: u64) -> io::Result<bool> {
+pub(crate) fn lacks_space(dir: &Path, bytes: u64) -> io::Result<bool> {
     let disk = rustix::fs::statvfs(dir)?;
     Ok(disk.f_blocks > 0 && disk.f_bfree.saturating_mul(disk.f_frsize) < bytes)
 }
@@ -49,7 +51,7 @@ pub(super) fn take(dir: &Path, path: &Path) -> io::Result<File> {
     File::options().read(true).write(true).open(path)
 }
 
-/// Gives the blocks back. A file system that copies on write needs free blocks even within a segment.
+/// Gives the blocks back. A segment that shares its blocks with a snapshot needs free ones for each write.
 pub(super) fn release(dir: &Path) {
     if fs::remove_file(path_in(dir)).is_ok() {
         // Btrfs frees the blocks at its next commit in any case.

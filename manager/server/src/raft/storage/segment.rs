@@ -417,7 +417,7 @@ impl ActiveSegment {
         };
         let from_free_space = || -> io::Result<File> {
             let (mut temporary, file) = files::TemporaryFile::create(temporary.clone(), files::PRIVATE)?;
-            rustix::fs::fallocate(&file, rustix::fs::FallocateFlags::empty(), 0, size)?;
+            reserve::allocate(&file, size)?;
             fill(&file)?;
             temporary.rename(&path)?;
             Ok(file)
