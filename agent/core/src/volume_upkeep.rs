@@ -30,7 +30,9 @@ pub use group::{GroupMember, VolumeGroup};
 pub use local::{DataFolder, FolderSeal, HomeFolder, LentMirror, LocalCopy, LocalVolume};
 pub use memory::UpkeepMemory;
 pub use peers::{EpochGap, ServeAnswer};
-pub use step::{PULL_WAIT, PullRequest, PullSource, RetiredPlace, StepFailure, StepSuccess, VolumeStep};
+pub use step::{
+    ForgoneMirrors, PULL_WAIT, PullRequest, PullSource, RetiredPlace, StepFailure, StepSuccess, VolumeStep,
+};
 
 /// The next step for a group. `now` is the time of the cluster.
 pub fn next(group: &VolumeGroup, now: Timestamp) -> VolumeStep {
@@ -118,7 +120,7 @@ pub fn is_still_wanted(step: &VolumeStep, group: &VolumeGroup, chosen_at: Timest
         (Round { .. } | Checksum(_) | Pull(_) | Prove(..) | FetchImages { .. }, wanted) => *step == wanted,
         (TakeStock { .. } | Restore { .. } | SaveSnapshot { .. } | Verify { .. }, wanted) => *step == wanted,
         (BackUp { .. } | ReadBack { .. }, _) => next_backup(group).as_ref() == Some(step),
-        (LendMirrors { .. } | ReturnMirror(..) | DropLentMirror(..), _) => true,
+        (LendMirrors { .. } | ForgoMirrors(_) | ReturnMirror(..) | DropLentMirror(..), _) => true,
         (
             Conclude(_) | RollForward(_) | DiscardStaged(_) | Retire { .. } | SetAside { .. } | DropCopy(_),
             _,

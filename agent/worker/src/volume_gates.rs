@@ -1,11 +1,12 @@
 //! Keeps starts of containers and copies with `cp` apart from the snapshots and seals of their volumes.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use model::{TaskId, Timestamp};
 use parking_lot::{Condvar, Mutex};
+use tokio_util::sync::CancellationToken;
 
 use crate::clock::boottime;
 
@@ -25,6 +26,8 @@ struct WritersState {
     arriving: Vec<String>,
     /// A volume is here once for each gate.
     closed: Vec<String>,
+    /// The tokens that the next writer of one of these volumes cancels.
+    watches: Vec<(Vec<String>, Weak<CancellationToken>)>,
     /// For each container, when its last pause ended or will end.
     paused_until: BTreeMap<String, Timestamp>,
 }
@@ -58,6 +61,10 @@ impl VolumeWriters {
     /// Waits until no gate is closed for these volumes, and counts the caller as their writer.
     pub(crate) fn arrive(self: &Arc<Self>, volumes: Vec<String>) -> WriterGate {
         let mut state = self.state.lock();
+        let watches = state.watches.iter().filter(|(own, _)| overlap(own, &volumes));
+        watches
+            .filter_map(|(_, token)| token.upgrade())
+            .for_each(|token| token.cancel());
         (self.changed).wait_while(&mut state, |state| overlap(&state.closed, &volumes));
         state.arriving.extend_from_slice(&volumes);
         WriterGate {
@@ -77,6 +84,14 @@ impl VolumeWriters {
             volumes: volumes.to_vec(),
             list: |state| &mut state.closed,
         }
+    }
+
+    /// A token that the next writer of these volumes cancels, before it waits at a gate.
+    pub(crate) fn watch(&self, volumes: Vec<String>) -> Arc<CancellationToken> {
+        let (mut state, token) = (self.state.lock(), Arc::new(CancellationToken::new()));
+        state.watches.retain(|(_, token)| token.strong_count() > 0);
+        state.watches.push((volumes, Arc::downgrade(&token)));
+        token
     }
 
     /// Whether a start or a copy uses one of these volumes.
@@ -118,14 +133,18 @@ mod tests {
         let names = |text: &str| Vec::from_iter(text.split(' ').map(str::to_owned));
         let (first, second) = (writers.arrive(names("data wal")), writers.arrive(names("data")));
         let gate = writers.close(&names("data"), Duration::from_millis(1));
+        let watch = writers.watch(names("data"));
         drop(first);
         assert!(writers.has_arrivals(&names("data")) && !writers.has_arrivals(&names("wal")));
         drop((second, writers.arrive(names("other"))));
+        assert!(!watch.is_cancelled());
         let (sender, arrived) = mpsc::channel();
         std::thread::scope(|scope| {
             scope.spawn(|| sender.send(writers.arrive(names("wal data"))));
             assert!(arrived.recv_timeout(Duration::from_millis(20)).is_err());
             assert!(!writers.has_arrivals(&names("data")));
+            let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+            runtime.block_on(watch.cancelled());
             drop(gate);
             let _arrival = arrived.recv().unwrap();
             assert!(writers.has_arrivals(&names("data")));

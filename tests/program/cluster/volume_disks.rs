@@ -102,7 +102,27 @@ pub(crate) fn a_volume_lives_on_its_own_disks(bed: &Bed) -> Outcome {
     bed.status_is(1, "", 2, "is not mounted")?;
     let _at_home = second.show_at(&home)?;
     runs_with(bed, "h2", &second, "saved")?;
+    backs_up_a_full_disk(bed, &second)?;
     leaves_a_read_only_disk(bed, &second, &third)
+}
+
+fn backs_up_a_full_disk(bed: &Bed, disk: &DiskMount) -> Outcome {
+    let resize = |size: &str| rustix::mount::mount_remount(&disk.0, MountFlags::empty(), size);
+    let (large, bytes) = (disk.0.join("_data/large"), vec![1; 10 << 20]);
+    resize("size=12m")?;
+    fs::write(&large, &bytes)?;
+    bed.refused(1, "volume backup data", "scale its service to 0")?;
+    bed.ok(1, "service scale db=0")?;
+    until("the container has ended", PATIENCE, || {
+        Ok(is(bed.containers(2, "db")?.len(), 0))
+    })?;
+    let backup = bed.ok(1, "volume backup -q data")?;
+    fs::remove_file(&large)?;
+    resize("size=1g")?;
+    bed.ok(1, &format!("volume restore data {}", backup.trim()))?;
+    bed.ok(1, "service scale -d db=1")?;
+    runs_with(bed, "h2", disk, "saved")?;
+    equal("the backup has the large file", fs::read(&large)? == bytes, true)
 }
 
 fn leaves_a_read_only_disk(bed: &Bed, second: &DiskMount, third: &DiskMount) -> Outcome {

@@ -4,7 +4,6 @@
 
 use std::time::Duration;
 
-use model::Timestamp;
 use model::object::{Moment, WorkKind};
 
 use super::choice::{Choice, REPAIR_ATTEMPTS};
@@ -25,12 +24,12 @@ pub fn next_backup(group: &VolumeGroup) -> Option<VolumeStep> {
             id: order.id.clone(),
         });
     }
+    let forgone = group.forgone_mirrors(order.number);
     let moment = |member: GroupMember| {
-        // No mirror can be made, so the backup reads the folder itself. The number of an order is its time.
-        if group.is_read_only() {
+        if let Some(forgone) = &forgone {
             return Some(Moment {
                 epoch: member.volume().epoch,
-                at: Timestamp(order.number),
+                at: forgone.at,
             });
         }
         member
@@ -45,6 +44,7 @@ pub fn next_backup(group: &VolumeGroup) -> Option<VolumeStep> {
         number: order.number,
         id: order.id.clone(),
         moment: moment(members[0])?,
+        without_mirror: forgone.map(|forgone| forgone.why),
     })
 }
 

@@ -84,6 +84,16 @@ impl<'a> Choice<'a> {
 
     /// Wants a step for a work, which fails after so many attempts.
     pub(super) fn attempt(&mut self, step: VolumeStep, number: u64, attempts: u32) {
+        if let Err(why) = self.try_step(step, attempts) {
+            self.give_up(number, why);
+        }
+    }
+
+    /// Wants a step, unless it has used up its attempts.
+    ///
+    /// # Errors
+    /// Its last failure.
+    pub(super) fn try_step(&mut self, step: VolumeStep, attempts: u32) -> Result<(), String> {
         let limit = |is_transient| {
             if is_transient {
                 TRANSIENT_ATTEMPTS_MAX
@@ -92,10 +102,11 @@ impl<'a> Choice<'a> {
             }
         };
         match self.group.memory.setback(&step) {
-            Some(last) if last.count >= limit(last.failure.is_transient) => {
-                self.give_up(number, last.failure.why.clone())
+            Some(last) if last.count >= limit(last.failure.is_transient) => Err(last.failure.why.clone()),
+            Some(_) | None => {
+                self.want(step);
+                Ok(())
             }
-            Some(_) | None => self.want(step),
         }
     }
 

@@ -9,6 +9,7 @@ use model::{NodeId, Timestamp};
 
 use super::local::{DataFolder, LocalVolume};
 use super::memory::UpkeepMemory;
+use super::step::ForgoneMirrors;
 
 /// One volume of a group.
 #[derive(Debug, Clone, Copy)]
@@ -192,12 +193,23 @@ impl<'a> VolumeGroup<'a> {
     }
 
     /// Whether this node is the home and can read all folders, although a disk takes no writes. It then only moves them, or backs them up.
-    pub fn is_read_only(&self) -> bool {
+    pub(super) fn is_read_only(&self) -> bool {
         self.members.iter().any(|member| member.local.has_broken_disk)
             && self
                 .members
                 .iter()
                 .all(|member| self.is_home(*member) && member.has_folder())
+    }
+
+    /// Present if the backup with this number reads the folders themselves.
+    pub(super) fn forgone_mirrors(&self, number: u64) -> Option<ForgoneMirrors> {
+        if self.is_read_only() {
+            // The number of an order is its time.
+            let (at, why) = (Timestamp(number), "its disk takes no writes".into());
+            return Some(ForgoneMirrors { number, at, why });
+        }
+        let has_folders = (self.members.iter()).all(|member| !self.is_home(*member) || member.has_folder());
+        (self.memory.forgone.clone()).filter(|forgone| forgone.number == number && has_folders)
     }
 
     /// Whether this node is the target of a restore, and can read its folders.

@@ -10,7 +10,7 @@ use super::choice::Choice;
 use super::group::{GroupMember, VolumeGroup, common_time, names};
 use super::memory::passed;
 use super::orders::{next_order, open_order};
-use super::step::VolumeStep;
+use super::step::{ForgoneMirrors, VolumeStep};
 
 /// Attempts to seal. They take three seconds, in which a `cp` or the end of a container may finish.
 pub(super) const SEAL_ATTEMPTS: u32 = 6;
@@ -209,8 +209,15 @@ pub(super) fn orders(choice: &mut Choice) {
         return choice.give_up(number, why);
     }
     if !is_fresh(group, &mine, number) {
-        if !backup::end_loans(choice) {
-            (round(group, &mine).into_iter()).for_each(|step| choice.attempt(step, number, ROUND_ATTEMPTS));
+        if !backup::end_loans(choice)
+            && let Some(step) = round(group, &mine)
+            && let Err(why) = choice.try_step(step, ROUND_ATTEMPTS)
+        {
+            if is_snapshot {
+                return choice.give_up(number, why);
+            }
+            let at = group.moment_time(choice.now);
+            choice.want(VolumeStep::ForgoMirrors(ForgoneMirrors { number, at, why }));
         }
     } else if is_snapshot {
         let volumes = names(&members);

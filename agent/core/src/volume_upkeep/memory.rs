@@ -7,7 +7,7 @@ use model::object::ORDERS_MAX;
 use model::volume_duty::WorkResult;
 use model::{Bytes, Timestamp};
 
-use super::step::{PullSource, ROUND, StepFailure, StepSuccess, VolumeStep};
+use super::step::{ForgoneMirrors, PullSource, ROUND, StepFailure, StepSuccess, VolumeStep};
 
 /// A pass of at most this size leaves so little for the stop that another pass gains nothing.
 const SMALL_PASS: Bytes = Bytes(4 << 20);
@@ -35,6 +35,8 @@ pub struct UpkeepMemory {
     pub(super) proven: Option<VolumeStep>,
     /// Whether a part of a proof has ended, and no pull has followed it.
     pub(super) is_proof_paused: bool,
+    /// The last backup that got no mirrors.
+    pub(super) forgone: Option<ForgoneMirrors>,
     /// The size of the last snapshot.
     pub(super) saved: Bytes,
     /// By the name of the volume: the warning of its last backup.
@@ -111,7 +113,7 @@ fn subject(step: &VolumeStep) -> u64 {
         },
         Wait(_) | Conclude(_) | RollForward(_) | DiscardStaged(_) | Retire { .. } | SetAside { .. } => 0,
         DropCopy(_) | DropRestoring(..) | FinishTake(_) | Checksum(_) | Unseal(_) => 0,
-        ReturnMirror(..) | DropLentMirror(..) => 0,
+        ForgoMirrors(_) | ReturnMirror(..) | DropLentMirror(..) => 0,
     }
 }
 
@@ -193,6 +195,9 @@ impl UpkeepMemory {
             FetchImages { .. } => self.fetched = Some(step.clone()),
             Seal { .. } => drop(self.setbacks.remove(Checksum(Vec::new()).name())),
             SaveSnapshot { .. } => self.saved = bytes,
+            ForgoMirrors(forgone) => self.forgone = Some(forgone.clone()),
+            // The new folder has other contents than at that time.
+            Take { .. } => self.forgone = None,
             ReadBack { volume, number, .. } => self.conclude(volume, passed(*number)),
             Verify { volume, number } => {
                 self.checked_for = Some(*number);
@@ -224,7 +229,7 @@ impl UpkeepMemory {
                 );
             }
             Wait(_) | RollForward(_) | DiscardStaged(_) | Retire { .. } | SetAside { .. } | DropCopy(_) => {}
-            DropRestoring(..) | Take { .. } | FinishTake(_) | Checksum(_) | Unseal(_) => {}
+            DropRestoring(..) | FinishTake(_) | Checksum(_) | Unseal(_) => {}
             RemoveSaved { .. } | ReturnMirror(..) | LendMirrors { .. } | DropLentMirror(..) => {}
         }
     }

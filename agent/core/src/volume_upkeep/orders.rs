@@ -7,11 +7,12 @@ use super::group::{GroupMember, VolumeGroup};
 /// An order without a result, and the volumes for which it lacks one.
 pub(super) type OpenOrder<'a> = (&'a VolumeOrder, Vec<GroupMember<'a>>);
 
-/// The order that gets the next step. Backups need none while one has the mirrors, or while an earlier one is read back.
+/// The order that gets the next step. Backups need none while one has the mirrors, reads the folders, or is read back.
 pub(super) fn next_order<'a>(group: &VolumeGroup<'a>) -> Option<OpenOrder<'a>> {
     let is_lent = group.members.iter().any(|member| member.local.lent.is_some());
-    let is_reading = open_order(group, |order| order.kind.uses_repository())
-        .is_some_and(|(order, _)| order.kind == WorkKind::ReadBack);
+    let is_reading = open_order(group, |order| order.kind.uses_repository()).is_some_and(|(order, _)| {
+        order.kind == WorkKind::ReadBack || group.forgone_mirrors(order.number).is_some()
+    });
     open_order(group, |order| {
         let must_wait = order.kind == WorkKind::Backup && (is_lent || is_reading);
         !must_wait && !matches!(order.kind, WorkKind::Verification | WorkKind::ReadBack)

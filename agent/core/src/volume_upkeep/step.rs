@@ -115,6 +115,8 @@ pub enum VolumeStep {
         /// Number of the order.
         number: u64,
     },
+    /// Only remember that a backup reads the folders themselves.
+    ForgoMirrors(ForgoneMirrors),
     /// Delete the copy, and put the mirror that is lent to the order with this number in its place.
     ReturnMirror(String, u64),
     /// Delete the mirror that is lent to the order with this number.
@@ -127,8 +129,10 @@ pub enum VolumeStep {
         number: u64,
         /// The ID of the backup.
         id: String,
-        /// The moment of the mirror.
+        /// The moment of the files.
         moment: Moment,
+        /// Why there is no mirror. The backup then reads the folder itself.
+        without_mirror: Option<String>,
     },
     /// Read all data of a backup, with the settings and the secret in the duty. Only [`super::next_backup`] gives this step.
     ReadBack {
@@ -221,6 +225,17 @@ pub struct StepFailure {
     pub is_transient: bool,
 }
 
+/// A backup for which the home could make no mirrors.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ForgoneMirrors {
+    /// Number of the order.
+    pub number: u64,
+    /// The time that the backup gets.
+    pub at: Timestamp,
+    /// The error of the last round.
+    pub why: String,
+}
+
 impl VolumeStep {
     /// The name of the kind of step, for logs.
     pub const fn name(&self) -> &'static str {
@@ -246,6 +261,7 @@ impl VolumeStep {
             Self::Restore { .. } => "restore",
             Self::SaveSnapshot { .. } => "save snapshot",
             Self::LendMirrors { .. } => "lend mirrors",
+            Self::ForgoMirrors(_) => "forgo mirrors",
             Self::ReturnMirror(..) => "return mirror",
             Self::DropLentMirror(..) => "drop lent mirror",
             Self::BackUp { .. } => "back up",

@@ -551,6 +551,26 @@ fn an_order_is_done_once_from_a_mirror_that_is_newer_than_it() {
 
 #[test]
 #[rustfmt::skip]
+fn a_backup_that_gets_no_mirrors_reads_the_folders() {
+    let failed = || home().order(WorkKind::Backup).fails_often(home::ROUND_ATTEMPTS, false);
+    let running = || failed().does(0);
+    let and = |kind| running().duty(|v| v.upkeep.orders.push(VolumeOrder { number: WORK + 1, kind, id: "s".into(), node: None, keeps_all: false }));
+    let backup = next_backup(&running().group());
+    assert!(matches!(&backup, Some(VolumeStep::BackUp { without_mirror: Some(why), .. }) if why == "broken"));
+    for (name, node, pattern, is_running) in [
+        ("the rounds have failed", failed(), "ForgoMirrors…broken", false),
+        ("a late mirror changes nothing", running().later(60).copy(2, 95), REST, true),
+        ("a removal frees space meanwhile", and(WorkKind::Removal).snapshot(80), "RemoveSaved", true),
+        ("another backup waits", and(WorkKind::Backup), REST, true),
+        ("the folder is lost", running().place(DataFolder::Missing), "Conclude…does not have its folder", false),
+    ] {
+        assert_eq!(next_backup(&node.group()), backup.clone().filter(|_| is_running), "{name}");
+        check([(name, node, pattern)]);
+    }
+}
+
+#[test]
+#[rustfmt::skip]
 fn a_backup_holds_up_no_other_work_and_gives_its_mirrors_back() {
     let running = || home().order(WorkKind::Backup).copy(2, 95).does(0).lent(95);
     let kept = || running().duty(|v| v.upkeep.standbys = vec![PEER]);

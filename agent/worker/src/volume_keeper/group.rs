@@ -9,6 +9,7 @@ use model::volume_duty::VolumeDuty;
 use model::{NodeId, Timestamp};
 use parking_lot::Mutex;
 use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
 use volume_copies::{CopyError, CopyProgress, CopySource, FolderScanner, ProofCursor, Replica};
 
 use crate::volumes::Volumes;
@@ -53,6 +54,8 @@ pub(super) struct GroupState {
     pub(super) standby_times: BTreeMap<NodeId, Timestamp>,
     /// The end of the last pull of a move to this node.
     pub(super) received_sealed_at: Option<Instant>,
+    /// The time of the last backup without mirrors, and whether a writer has come since. All volumes of the backup share it.
+    pub(super) next_writer: Option<(Timestamp, Arc<CancellationToken>)>,
 }
 
 /// The volumes of one group on this node.
@@ -94,6 +97,7 @@ impl KeptGroup {
                 is_changing: true,
                 standby_times: BTreeMap::new(),
                 received_sealed_at: None,
+                next_writer: None,
             }),
             duties: watch::Sender::new(duties),
             looked: watch::Sender::default(),

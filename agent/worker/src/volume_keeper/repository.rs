@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use agent_core::volume_upkeep::StepSuccess;
 use model::node_facts::HiddenFolder;
-use model::object::{ANCESTRY_MAX, LATEST, REMOVED_MAX, RestoreSource};
+use model::object::{ANCESTRY_MAX, LATEST, Moment, REMOVED_MAX, RestoreSource};
 use model::spec::BackupSpec;
 use model::volume_duty::VolumeDuty;
 use model::{Bytes, Timestamp};
@@ -119,19 +119,18 @@ impl RunningStep {
         Ok((duty, spec))
     }
 
-    /// Backs up the mirror that is lent to the order `number`, or the folder on a read-only disk, and removes old backups.
-    pub(super) fn back_up(&self, name: &str, number: u64, id: &str) -> StepResult {
+    /// Backs up the mirror that is lent to the order `number`, and removes old backups. With `of_folder`, it reads the folder itself.
+    pub(super) fn back_up(&self, name: &str, number: u64, id: &str, of_folder: Option<Moment>) -> StepResult {
         self.begin("backing up");
         let (duty, spec) = self.backup_settings(name)?;
-        let is_read_only = self.view.group().is_read_only();
-        let (folder, (epoch, at_ms), totals, locks) = if is_read_only {
+        let (folder, (epoch, at_ms), totals, locks) = if let Some(moment) = of_folder {
             // The mount of a container can be writable although that of the daemon is not.
             let gate = self.without_writers(&self.group.names())?;
             let folder = self.store().path(name);
             let scan = FolderScanner::new(&folder, &self.store().folder_of(name)).scan_sealed(&self.progress);
             (
                 folder,
-                (duty.volume.epoch, number),
+                (moment.epoch, moment.at.0),
                 scan.map_err(copy_failure)?.totals(),
                 (Some(gate), None),
             )
@@ -154,8 +153,8 @@ impl RunningStep {
                 name: secret.spec.name.clone(),
                 value: secret.spec.data.clone(),
             });
-        // The files on a broken disk may be damaged, so they replace no older backup.
-        let keeps_all = is_read_only
+        // A broken disk may damage the folder, and a program of the host may write to it, so it replaces no older backup.
+        let keeps_all = of_folder.is_some()
             || (duty.volume.upkeep.orders.iter()).any(|own| own.number == number && own.keeps_all);
         let is_snapshot = locks.1.as_ref().is_some_and(|mirror| mirror.status().is_snapshot);
         // A moment has the time of the cluster, and a ctime that of this host.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -33,7 +34,7 @@ pub(super) fn subject(step: &VolumeStep) -> (Vec<String>, &'static str) {
     use VolumeStep::*;
     let one = |name: &String| vec![name.clone()];
     match step {
-        Wait(_) | Conclude(_) | FetchImages { .. } => (Vec::new(), "work on"),
+        Wait(_) | Conclude(_) | ForgoMirrors(_) | FetchImages { .. } => (Vec::new(), "work on"),
         RollForward(volumes) | DiscardStaged(volumes) => (volumes.clone(), "finish the copy of"),
         Retire { volumes, .. } => (
             volumes.iter().map(|(name, _)| name.clone()).collect(),
@@ -94,9 +95,42 @@ impl RunningStep {
             }
             VolumeStep::Pull(request) => self.pull(request.clone()).await,
             VolumeStep::Verify { volume, number } => self.verify(volume.clone(), *number).await,
+            VolumeStep::BackUp {
+                moment,
+                without_mirror: Some(why),
+                ..
+            } => {
+                let result = self.run_until_writer(step.clone(), moment.at).await;
+                result.map_err(|failure| {
+                    lasting(format!(
+                        "{why}. Without a mirror, the backup must read the folder itself: {}",
+                        failure.why
+                    ))
+                })
+            }
             _ => self.run_in_turn(step.clone()).await,
         };
         result.map_err(|failure| blame(&step, failure))
+    }
+
+    /// Does a part of the backup of the time `at`, which keeps writers away. It ends when one comes, so that no service waits for it.
+    async fn run_until_writer(self: Arc<Self>, step: VolumeStep, at: Timestamp) -> StepResult {
+        let writer = {
+            let next = &mut self.group.state.lock().next_writer;
+            next.take_if(|(own, _)| *own != at);
+            let watch = || (at, self.keeper.tasks.writers.watch(self.group.names()));
+            next.get_or_insert_with(watch).1.clone()
+        };
+        let mut work = pin!(self.clone().run_in_turn(step));
+        if let Some(result) = writer.run_until_cancelled(&mut work).await {
+            return result;
+        }
+        self.cancel();
+        work.await.map_err(|_| {
+            lasting(
+                "a container or `cp` has begun to use it: scale its services to 0 until the backup has ended",
+            )
+        })
     }
 
     /// Does a step on a thread, when the node has room for another one of its kind.
@@ -218,8 +252,12 @@ impl RunningStep {
             } => self.restore(volume, *number, source),
             SaveSnapshot { volumes, id, .. } => self.save_snapshots(volumes, id),
             BackUp {
-                volume, number, id, ..
-            } => self.back_up(volume, *number, id),
+                volume,
+                number,
+                id,
+                moment,
+                without_mirror,
+            } => self.back_up(volume, *number, id, without_mirror.as_ref().map(|_| *moment)),
             ReadBack { volume, id, .. } => self.read_back(volume, id),
             DropRestoring(name, number) => each(&[name], |name| {
                 store.give_up_source(name, || store.saved(name).discard_restore(*number))
@@ -234,7 +272,7 @@ impl RunningStep {
                 );
                 Ok(())
             }),
-            Wait(_) | Conclude(_) | Pull(_) | FetchImages { .. } | Verify { .. } => {
+            Wait(_) | Conclude(_) | ForgoMirrors(_) | Pull(_) | FetchImages { .. } | Verify { .. } => {
                 Ok(StepSuccess::default())
             }
         }

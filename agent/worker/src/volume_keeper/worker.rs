@@ -151,6 +151,7 @@ fn spares_mirrors(step: &VolumeStep) -> bool {
         step,
         Wait(_)
             | Conclude(_)
+            | ForgoMirrors(_)
             | FetchImages { .. }
             | Restore { .. }
             | SaveSnapshot { .. }

@@ -67,7 +67,7 @@ impl Cluster {
             step: step.name(),
         };
         match &step {
-            Wait(_) | Conclude(_) => DONE,
+            Wait(_) | Conclude(_) | ForgoMirrors(_) => DONE,
             _ if has_bad_luck && (part > 0 || !matches!(step, Pull(_))) => fails("the disk failed", false),
             // Each journal takes two parts, between which the copy is not whole.
             RollForward(names) => hands.each(names, part / 2, |hands, name| hands.apply(name, part % 2 == 1)),
@@ -158,6 +158,11 @@ impl Cluster {
                     ..StepSuccess::default()
                 }))
             }
+            // The simulated hosts do not keep tasks away from a backup.
+            BackUp {
+                without_mirror: Some(why),
+                ..
+            } => fails(why, false),
             // Some backups outlast several rounds.
             BackUp { .. } if part == 0 => {
                 running.due = running.due + Duration::from_secs(hands.cluster.rng.below(2) * 25);
