@@ -162,7 +162,7 @@ tests:
         exp_alerts:
           - exp_labels: {volume: bad, severity: warning}
             exp_annotations:
-              summary: A copy of bad has writes that its node lacks
+              summary: A copy of bad may have writes that its node lacks
               description: "Run: rswarm volume history bad"
   - name: an open problem is one alert with any leader, and a missing list is another
     interval: 1m

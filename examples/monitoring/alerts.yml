@@ -143,7 +143,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "A copy of {{ $labels.volume }} has writes that its node lacks"
+          summary: "A copy of {{ $labels.volume }} may have writes that its node lacks"
           description: "Run: rswarm volume history {{ $labels.volume }}"
   - name: rswarm-cluster
     rules:

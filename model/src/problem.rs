@@ -254,7 +254,7 @@ kinds! {
     VolumeNearSize = "volume_near_size", 600;
     /// The pause of the snapshots of a volume is near its limit.
     PauseNearLimit = "pause_near_limit", 600;
-    /// A copy of a volume has writes that its home lacks.
+    /// A copy of a volume may have writes that its home lacks.
     CopyDiverged = "copy_diverged", 600;
     /// A setting that should protect a volume has no effect.
     ProtectionIneffective = "protection_ineffective", 600;

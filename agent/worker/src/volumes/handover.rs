@@ -490,7 +490,7 @@ impl Volumes {
     pub(crate) fn set_copy_aside(&self, name: &str, id: &str, at: Timestamp) -> Result<(), String> {
         let (files, note) = (
             self.folder_of(name).join(COPY_FILES),
-            "a copy with writes that the volume's node lacks",
+            "a copy that may have writes that the volume's node lacks",
         );
         self.give_up_source(name, || {
             self.saved(name)

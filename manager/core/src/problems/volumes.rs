@@ -247,7 +247,7 @@ fn of_copies(state: &State, observed: &Observed<'_>, condition: &VolumeCondition
             "has a diverged copy",
             "history",
         )
-        .because("a node keeps writes that the volume's node lacks");
+        .because("a node keeps files that may have writes that the volume's node lacks: if you do not need them, delete them with `rswarm volume snapshot --rm`");
     }
 }
 
