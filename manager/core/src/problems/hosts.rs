@@ -208,7 +208,7 @@ fn of_disk(state: &State, disk: &DiskFacts, node: &Node, name: &str, out: &mut F
             K::DiskShort,
             "is nearly full",
             "rswarm system df",
-            "delete files or images, or enlarge the disk",
+            "delete files, images or snapshots of volumes, or enlarge the disk",
         ),
         (true, false) => (
             K::DiskShort,
