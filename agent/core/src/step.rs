@@ -312,8 +312,13 @@ pub fn keeps_files(task: &LocalTask) -> bool {
 }
 
 /// The error and the message of a program in whose container the kernel has killed a process. Only the exit code makes it a failure.
+/// A `limit` of 0 is none.
 pub fn out_of_memory(code: Option<i32>, limit: model::Bytes) -> (Option<String>, String) {
-    let note = format!("a process was killed by the kernel: out of memory (limit {limit})");
+    let cause = match limit.0 {
+        0 => "on its host".to_owned(),
+        _ => format!("(limit {limit})"),
+    };
+    let note = format!("a process was killed by the kernel: out of memory {cause}");
     let error = code
         .filter(|code| *code != 0)
         .map(|code| format!("task: non-zero exit ({code}); {note}"));

@@ -588,6 +588,11 @@ fn a_task_that_must_not_restart_fails_if_its_host_has_lost_the_container() {
 
 #[test]
 fn the_exit_code_decides_after_a_kill_for_memory() {
+    let (_, without_limit) = out_of_memory(Some(137), model::Bytes(0));
+    assert!(
+        without_limit.ends_with("out of memory on its host"),
+        "{without_limit}"
+    );
     for (code, state) in [(0, TaskState::Complete), (7, TaskState::Failed)] {
         let (reason, note) = out_of_memory(Some(code), model::Bytes(1 << 20));
         assert!(note.contains("out of memory") && reason.iter().all(|text| text.contains("(7)")));
