@@ -206,15 +206,28 @@ impl Registries {
         reference: &Reference,
         credentials: Option<&RegistryLogin>,
     ) -> Result<RegistryImage, RegistryError> {
+        self.resolve_watched(reference, credentials, &|_, _| {}).await
+    }
+
+    /// Like [`Self::resolve`], and calls `on_busy` with the host and the pause whenever a busy registry makes it wait.
+    ///
+    /// # Errors
+    /// [`RegistryError`] when the request fails.
+    pub async fn resolve_watched(
+        &self,
+        reference: &Reference,
+        credentials: Option<&RegistryLogin>,
+        on_busy: &(dyn Fn(&str, Duration) + Send + Sync),
+    ) -> Result<RegistryImage, RegistryError> {
         let (session, repository) = (self.session(reference, credentials), reference.repository());
         let found = self
-            .manifest(&session, reference, wanted(reference), None, &|_, _| {})
+            .manifest(&session, reference, wanted(reference), None, on_busy)
             .await?;
         let platforms = match &found.document {
             ManifestDocument::Index(manifests) => manifest::platforms_of(manifests),
             ManifestDocument::Manifest { config, .. } => {
                 // A service needs only the digest, so it can be created without the config.
-                let config = fetch_config(&session, repository, config, &|_, _| {}).await;
+                let config = fetch_config(&session, repository, config, on_busy).await;
                 let config = config.ok().and_then(|text| parse(&text).ok());
                 let platform = config.map(|config| Platform {
                     os: config.os,

@@ -336,8 +336,10 @@ pub(super) async fn resolve(
     let (own, stored) = (credentials(request.auth), credentials(request.stored_auth));
     let has_login = own.is_some();
     let (registries, name, present) = (&images.registries, &name, request.present_digest.as_str());
+    let cause = Mutex::new("did not answer");
+    let on_busy = &|_: &str, _: Duration| *cause.lock() = "answered that it is busy, and did not recover";
     let ask = with_login(own, stored, |login| async move {
-        let found = registries.resolve(name, login.as_ref()).await?;
+        let found = registries.resolve_watched(name, login.as_ref(), on_busy).await?;
         let unchanged = registries
             .unchanged_architectures(&images.store, name, (present, &found), login.as_ref())
             .await?;
@@ -372,8 +374,9 @@ pub(super) async fn resolve(
         Err(_) => (
             w::RegistryFailure::Silent,
             format!(
-                "the registry {} did not answer within {} s",
+                "the registry {} {} within {} s",
                 name.registry(),
+                cause.lock(),
                 RESOLVE_LIMIT.as_secs()
             ),
         ),

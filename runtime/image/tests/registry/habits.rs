@@ -272,7 +272,10 @@ async fn a_busy_token_server_and_a_token_that_expires_in_a_pause_fail_nothing() 
         }
         let name = server.name("shop/web:1").parse().unwrap();
         let registries = Registries::new(RegistrySettings::default());
-        assert!(registries.resolve(&name, None).await.is_ok(), "{part}");
+        let was_busy = std::sync::OnceLock::new();
+        let on_busy = |_: &str, _| _ = was_busy.set(());
+        let found = registries.resolve_watched(&name, None, &on_busy).await;
+        assert!(found.is_ok() && was_busy.get().is_some(), "{part}");
         let seen = server.seen();
         assert!(
             seen.iter().filter(|s| s.path == "/public-token").count() > 1,
