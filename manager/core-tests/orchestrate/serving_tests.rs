@@ -5,8 +5,9 @@ use std::time::Duration;
 use manager_core::admit::{self, Steer};
 use manager_core::network::confirmations::Confirmations;
 use manager_core::txn::{Action, Txn};
-use model::object::{Listening, NodeState, Object, Task, UpdateState};
+use model::object::{Activity, Listening, NodeState, Object, Task, TaskStatus, UpdateState};
 use model::spec::{PublishMode, ServiceSpec, UpdateOrder};
+use model::task_state::TaskState;
 use model::{Level, NodeId};
 
 use super::stop_budget_tests::{port_80_if, run_listening, run_with_ports, server, steer, why, with};
@@ -384,4 +385,66 @@ fn the_only_task_of_a_global_service_must_listen_where_its_predecessor_has() {
     sim.update(image("b"));
     run_listening(&mut sim, 70, ports);
     assert_eq!(sim.rollout(), Some(UpdateState::Paused));
+}
+
+/// Lets the node of the live task with this image report a change.
+fn report(sim: &mut Sim, image: &str, change: impl Fn(&mut TaskStatus)) {
+    let tasks = sim.tasks("web").into_iter();
+    let own = tasks.filter(|t| t.is_live() && t.spec.container.image == image);
+    let actions = Vec::from_iter(own.map(|task| {
+        let mut status = task.status.clone();
+        status.at = sim.now;
+        change(&mut status);
+        Action::TaskStatus {
+            node: task.node.expect("it is placed"),
+            task: task.id,
+            status,
+        }
+    }));
+    sim.commit(Txn {
+        expect: Vec::new(),
+        actions,
+    });
+}
+
+#[test]
+fn a_slot_restarts_its_old_spec_until_a_successor_has_its_image() {
+    use Activity::{Fetching, Hook};
+    for (name, next, activity, crashes, want) in [
+        ("the registry hangs", "slow", Fetching, 1, vec!["a"]),
+        ("the fetch has failed", "missing", Fetching, 2, vec!["a"]),
+        ("a crash loop lets the fetch finish", "slow", Fetching, 2, vec![]),
+        ("a hook may have written data", "slow", Hook, 1, vec![]),
+    ] {
+        for order in [UpdateOrder::StopFirst, UpdateOrder::StartFirst] {
+            let mut web = spec("a", 1);
+            web.update.order = order;
+            let mut sim = with(1, web);
+            sim.update(image(next));
+            let prepare = |sim: &mut Sim| {
+                sim.run(3);
+                report(sim, "slow", |status| status.activity = activity);
+                sim.run(10);
+            };
+            prepare(&mut sim);
+            for _ in 0..crashes {
+                assert_eq!(sim.images(), ["a"], "{name}, {order:?}");
+                report(&mut sim, "a", |status| status.state = TaskState::Failed);
+                prepare(&mut sim);
+            }
+            assert_eq!(sim.images(), want, "{name}, {order:?}");
+            if next == "missing" {
+                continue;
+            }
+            report(&mut sim, "slow", |status| status.state = TaskState::Ready);
+            sim.run(3);
+            assert_eq!(sim.images(), ["slow"], "{name}, {order:?}");
+            report(&mut sim, "slow", |status| status.state = TaskState::Failed);
+            sim.run(20);
+            assert!(
+                !sim.images().contains(&"a") || order == UpdateOrder::StartFirst,
+                "{name}"
+            );
+        }
+    }
 }

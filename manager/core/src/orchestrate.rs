@@ -37,6 +37,7 @@ mod start_rules;
 pub(crate) mod stop_budget;
 pub(crate) mod stop_order;
 pub(crate) mod stop_timeout;
+mod unstarted;
 mod update;
 pub mod waits;
 mod watch;
@@ -326,12 +327,13 @@ fn fill_slot(
     wake: &mut Wake,
 ) {
     retire_ended(scratch, tasks);
-    if tasks.iter().any(|t| t.fills_slot()) {
+    let (own, successors) = unstarted::split(service, tasks);
+    if own.iter().any(|t| t.fills_slot()) {
         return;
     }
     let is_excused =
         |last: &Arc<Task>| service.is_current(last) && volumes::has_failed_by_handover(scratch, last);
-    let run_at = match restart_after(service, tasks) {
+    let run_at = match restart_after(service, own) {
         Restart::Never if tasks.last().is_some_and(is_excused) => now,
         Restart::Never => return,
         Restart::Now => now,
@@ -342,10 +344,14 @@ fn fill_slot(
         }
         Restart::NotBefore(_) => now,
     };
-    let last = update::task_to_continue(scratch, service, tasks);
+    let last = update::task_to_continue(scratch, service, own);
     let Some((spec, version)) = specs.take(scratch, last) else {
         return;
     };
+    // The rollout makes the next successor, so the newest task of a slot never has an older spec than a live one.
+    for task in successors.iter().filter(|t| t.is_live()) {
+        scratch.edit_task(task.id, |t| t.desired = DesiredState::Shutdown);
+    }
     let busy = leaving || tasks.iter().any(|t| may_have_process(scratch, t));
     if run_at > now {
         wake.at(run_at);
@@ -367,7 +373,7 @@ fn fill_slot(
         ids,
     );
     if last.is_some_and(ended_by_itself) {
-        scratch.edit_task(id, |t| t.missing_since = stop_budget::missing_since(tasks));
+        scratch.edit_task(id, |t| t.missing_since = stop_budget::missing_since(own));
     }
 }
 
@@ -473,11 +479,10 @@ fn start_prepared(
         else {
             continue;
         };
-        let others_live = tasks.iter().any(|t| t.id != waiting.id && t.fills_slot());
-        let others_hold = tasks
-            .iter()
-            .any(|t| t.id != waiting.id && may_have_process(scratch, t));
-        if others_live || others_hold || leaving.contains(&slot) {
+        let is_taken = (tasks.iter())
+            .filter(|t| t.id != waiting.id && !unstarted::is_fetching_successor(t, waiting))
+            .any(|t| t.fills_slot() || may_have_process(scratch, t));
+        if is_taken || leaving.contains(&slot) {
             continue;
         }
         let restarts = |t: &Arc<Task>| t.spec_version == waiting.spec_version && t.has_started();

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use model::object::{HandoverPhase, Node, NodeState, Service, SlotKey, Task};
+use model::object::{Activity, HandoverPhase, Node, NodeState, Service, SlotKey, Task};
 use model::spec::{Rebalance, ServiceMode};
 use model::task_state::{DesiredState, TaskState};
 
@@ -23,6 +23,7 @@ pub(super) fn check(seen: &Seen<'_>) -> Result<(), String> {
         // Another property checks preemptions.
         let makes_room = after.status.error.starts_with("preempted by ");
         if !makes_room
+            && !gives_way(seen, before)
             && !is_lost_member(seen, service, after)
             && !volume_says_so(seen, after)
             && !is_rebalanced(seen, service, after)
@@ -34,6 +35,13 @@ pub(super) fn check(seen: &Seen<'_>) -> Result<(), String> {
         }
     }
     Ok(())
+}
+
+/// Whether the task still waits for its image, and its slot restarts an earlier spec.
+fn gives_way(seen: &Seen<'_>, task: &Task) -> bool {
+    let mut others = seen.after.tasks_of_service(task.service);
+    task.status.activity == Activity::Fetching
+        && others.any(|t| t.slot == task.slot && t.is_live() && t.spec_version < task.spec_version)
 }
 
 /// Whether a rebalance that the operator has asked for moves the task, and the task must stop first.

@@ -12,9 +12,9 @@ use agent_core::readiness::Readiness;
 use agent_core::step::{LocalTask, RETRY, Seen, Step, is_unready, next_step, state_of};
 use agent_core::volume_home::HomeStep;
 use model::assignment::{AssignmentSet, ServiceEndpoints};
-use model::object::{ContainerStatus, Listening, SlotKey, Task, TaskStatus, VolumeClaim};
+use model::object::{Activity, ContainerStatus, Listening, SlotKey, Task, TaskStatus, VolumeClaim};
 use model::spec::OnDisconnect;
-use model::task_state::DesiredState;
+use model::task_state::{DesiredState, TaskState};
 use model::{ServiceId, TaskId, Timestamp};
 
 use super::manager::set;
@@ -384,6 +384,11 @@ fn report(local: &Local, task: &Task, now: Timestamp, wall: i64) -> Option<TaskS
         unready,
         container,
         has_outlived_watch,
+        activity: if state == TaskState::Preparing {
+            Activity::Fetching
+        } else {
+            Activity::Other
+        },
         error: match &local.task.seen {
             Seen::Failed { error, .. } => error.clone(),
             _ => String::new(),

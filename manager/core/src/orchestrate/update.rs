@@ -245,7 +245,7 @@ fn resume_if_recovered(scratch: &mut Scratch, id: ServiceId, now: Timestamp, wak
 pub(super) fn task_to_continue<'t>(
     state: &State,
     service: &Service,
-    tasks: &'t SlotTasks,
+    tasks: &'t [Arc<Task>],
 ) -> Option<&'t Task> {
     let has_run_beside = || {
         is_paused_by_failure(service)
