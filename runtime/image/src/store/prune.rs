@@ -103,10 +103,11 @@ impl ImageStore {
     /// The error of statvfs(2), which reads these values.
     pub fn disk(&self) -> io::Result<Disk> {
         let stat = rustix::fs::statvfs(self.root())?;
-        Ok(Disk {
+        let blocks = Disk {
             used: stat.f_blocks.saturating_sub(stat.f_bfree) * stat.f_frsize,
             free: stat.f_bavail * stat.f_frsize,
-        })
+        };
+        Ok(blocks.limited_by_inodes(stat.f_ffree, stat.f_files))
     }
 
     /// Removes the unused images that a user selected with `request`. `in_use` has the IDs of the images that are in

@@ -40,6 +40,18 @@ pub struct Disk {
 }
 
 impl Disk {
+    /// This disk with no larger share of free space than of free inodes. `all` is 0 if their number has no limit.
+    pub(crate) fn limited_by_inodes(self, free: u64, all: u64) -> Self {
+        let size = self.used.saturating_add(self.free);
+        let most = (u128::from(size) * u128::from(free)).checked_div(u128::from(all));
+        let most = most.and_then(|most| u64::try_from(most).ok());
+        let free = self.free.min(most.unwrap_or(u64::MAX));
+        Self {
+            used: size - free,
+            free,
+        }
+    }
+
     /// Whether the disk is so full that unused images should be removed.
     pub fn is_filling(self) -> bool {
         self.used > self.share(START)
@@ -141,6 +153,14 @@ mod tests {
         ] {
             let used = total - free;
             assert_eq!(Disk { used, free }.is_short(was), is, "{free} of {total}");
+        }
+    }
+
+    #[test]
+    fn a_disk_is_as_full_as_its_inodes() {
+        for (inodes, all, free) in [(0, 10, 0), (1, 10, 100), (10, 10, 900), (0, 0, 900)] {
+            let disk = Disk { used: 100, free: 900 }.limited_by_inodes(inodes, all);
+            assert_eq!((disk.used, disk.free), (1000 - free, free), "{inodes} of {all}");
         }
     }
 
