@@ -16,7 +16,7 @@ use causes::chain;
 /// The files that a container has changed, compared with its image.
 pub(super) async fn changes(host: &HostService, reference: &str) -> Result<w::ContainerChangesReply, Status> {
     use w::container_change::Kind;
-    let (runtime, info) = (host.runtime.clone(), host.find(reference)?);
+    let (runtime, info) = (host.runtime.clone(), host.find_with_files(reference)?);
     let id = info.id.clone();
     let found = blocking(move || runtime.changed_files(&info.id)).await?;
     let found = found.map_err(|e| {
@@ -43,7 +43,7 @@ pub(super) async fn commit(
     host: &HostService,
     r: w::CommitContainerRequest,
 ) -> Result<w::CommitContainerReply, Status> {
-    let info = host.find(&r.container)?;
+    let info = host.find_with_files(&r.container)?;
     let image = info.labels.get(IMAGE_ID_LABEL).cloned().unwrap_or_default();
     let (runtime, images, id) = (host.runtime.clone(), host.images.clone(), info.id.clone());
     let mut spec = host.containers.spec(&id);

@@ -106,7 +106,11 @@ pub(super) async fn from(
     host: &HostService,
     r: w::CopyFromRequest,
 ) -> Result<Response<Events<w::CopyOutput>>, Status> {
-    let (runtime, id) = (host.runtime.clone(), host.find(&r.container)?.id);
+    let info = match r.export {
+        true => host.find_with_files(&r.container)?,
+        false => host.find(&r.container)?,
+    };
+    let (runtime, id) = (host.runtime.clone(), info.id);
     let place = admit_copy(host, &id, (!r.export).then_some(r.path.as_str())).await?;
     let containers = host.containers.clone();
     let open = move || {

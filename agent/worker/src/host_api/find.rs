@@ -51,6 +51,17 @@ impl HostService {
         }
     }
 
+    /// Like [`Self::find`], for a command that reads the container's own files.
+    pub(super) fn find_with_files(&self, reference: &str) -> Result<ContainerInfo, Status> {
+        let info = self.find(reference)?;
+        if matches!(self.runtime.changes(&info.id).try_exists(), Ok(false)) {
+            return Err(Status::failed_precondition(format!(
+                "container {reference} has no files: they were deleted or passed on after it had ended"
+            )));
+        }
+        Ok(info)
+    }
+
     /// Finds the container of a task by its name in Compose.
     fn of_project(&self, name: &str) -> Result<Option<ContainerInfo>, Status> {
         let found = self.containers.with_compose_name(name);

@@ -10,7 +10,7 @@ use tonic::Status;
 
 use super::Images;
 use crate::blocking::blocking;
-use crate::container_labels::{IMAGE_ID_LABEL, MOUNTED_IMAGES_LABEL};
+use crate::container_labels::{IMAGE_ID_LABEL, MOUNTED_IMAGES_LABEL, task_of};
 
 /// Longest wait for the answer of a manager which images the services need.
 const NEEDED_LIMIT: Duration = Duration::from_secs(5);
@@ -43,9 +43,20 @@ impl Images {
         Ok(running.flat_map(|c| of_container(&c.labels)).collect())
     }
 
-    /// IDs of the images that the containers of this host use, including stopped containers.
+    /// IDs of the images that the containers of this host use, including stopped containers. An ended task that has lost its
+    /// files keeps only its log, which needs no image.
     pub(crate) async fn of_containers(&self) -> Result<BTreeSet<String>, Status> {
-        let all = self.containers().await?;
+        let (mut all, runtime) = (self.containers().await?, self.runtime.clone());
+        let is_only_log = move |c: &ContainerInfo| {
+            task_of(&c.id).is_some()
+                && matches!(c.state, ContainerState::Exited(_))
+                && matches!(runtime.changes(&c.id).try_exists(), Ok(false))
+        };
+        let all = blocking(move || {
+            all.retain(|c| !is_only_log(c));
+            all
+        })
+        .await?;
         Ok(all.iter().flat_map(|c| of_container(&c.labels)).collect())
     }
 
