@@ -1311,8 +1311,22 @@ fn full_disk(host: &mut Host) -> Result<(), Failed> {
     until("the node says that its disk is nearly full", || {
         Ok(host.types("node ls")?.contains("nearly full"))
     })?;
+    // A nearly full disk still takes a task. Once the task has ended, it has no files, and holds no image.
+    host.types("service create --name old --update-monitor 0s --stop-signal KILL web:v2 sleep 1000")?;
+    let ended = host.types("service ps -q old")?;
+    for _ in 0..2 {
+        host.types("service update --force --image web:v1 old")?;
+    }
+    until("the ended task has no files", || {
+        let said = host.run(&["container", "diff", ended.trim()])?.stderr;
+        Ok(String::from_utf8_lossy(&said).contains("has no files"))
+    })?;
     while file.write_all(&[1; 64 << 10]).is_ok() {}
     drop(file);
+    let update = host.run(&["service", "update", "--force", "--update-order=stop-first", "old"])?;
+    equal(update.status.code(), Some(3))?;
+    contains(&host.types("service ps --no-trunc old")?, "rswarm kill")?;
+    equal(host.pids("old.1")?.len(), 1)?;
     let big = host.file("big", &"x".repeat(1 << 20))?;
     fs::write(host.path("image/big"), fs::read(&big)?)?;
     fs::write(host.path("image/Dockerfile"), "FROM scratch\nCOPY big /\n")?;

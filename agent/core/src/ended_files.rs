@@ -1,6 +1,6 @@
 //! Decides which ended tasks lose the files of their containers when space is needed.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use model::object::Task;
 use model::spec::RestartCondition;
@@ -43,10 +43,20 @@ pub fn expendable_tasks<'a>(
 ) -> Vec<&'a Task> {
     let (live, mut ended): (Vec<&Task>, Vec<&Task>) = all.partition(|task| task.is_live());
     let awaited = BTreeSet::from_iter(live.iter().filter_map(|task| task.files_from));
-    ended.retain(|task| !files_are_data(task) && !awaited.contains(&task.id) && has_files(task));
+    ended.retain(|task| !awaited.contains(&task.id) && has_files(task));
     let attempt = |task: &Task| (task.service, task.slot, task.iteration);
     ended.sort_by_key(|task| (attempt(task), task.meta.created_at));
-    let mut expendable = Vec::new();
+    // Files stop being data when their slot has a later task that starts without them.
+    let fresh = live.iter().filter(|task| task.files_from.is_none());
+    let fresh = BTreeMap::from_iter(fresh.map(|task| (attempt(task), task.meta.created_at)));
+    let is_replaced = |task: &Task| {
+        fresh
+            .get(&attempt(task))
+            .is_some_and(|at| *at > task.meta.created_at)
+    };
+    let mut expendable =
+        Vec::from_iter(ended.extract_if(.., |task| need != SpaceNeed::Filling && is_replaced(task)));
+    ended.retain(|task| !files_are_data(task));
     for of_slot in ended.chunk_by(|a, b| attempt(a) == attempt(b)) {
         if let Some((last, earlier)) = of_slot.split_last() {
             expendable.extend_from_slice(earlier);
@@ -55,6 +65,24 @@ pub fn expendable_tasks<'a>(
         }
     }
     expendable
+}
+
+/// The error of a task for which its node has no space. `all` has the tasks of that node.
+pub fn no_space_error<'a>(task: &Task, mut all: impl Iterator<Item = &'a Task>) -> String {
+    let text = "the disk of its node is full or read-only: free some space there";
+    let old = all.find(|old| (old.service, old.slot) == (task.service, task.slot) && old.is_running());
+    let kill = match old {
+        Some(old) => format!(
+            "`rswarm kill {:.12}` on that node, and then ",
+            old.id.container_id()
+        ),
+        None if task.files_from.is_some() => String::new(),
+        None => return text.to_owned(),
+    };
+    format!(
+        "{text}. To delete what the old container has written outside volumes, run {kill}`rswarm service update --force {}`",
+        task.service_name
+    )
 }
 
 #[cfg(test)]
@@ -88,6 +116,8 @@ mod tests {
             (7, 3, 0, Complete, None),
             (8, 3, 0, Assigned, Some(7)),
             (9, 4, 0, Failed, Some(100)),
+            (10, 5, 0, Shutdown, None),
+            (11, 5, 0, Assigned, None),
         ]
         .map(|(id, slot, iteration, state, files_from)| {
             let mut task = Task {
@@ -103,8 +133,8 @@ mod tests {
         });
         for (need, wanted) in [
             (SpaceNeed::Filling, vec![1]),
-            (SpaceNeed::NearlyFull, vec![1, 3, 6, 4]),
-            (SpaceNeed::Prune, vec![1, 3, 5, 6, 4]),
+            (SpaceNeed::NearlyFull, vec![10, 1, 3, 6, 4]),
+            (SpaceNeed::Prune, vec![10, 1, 3, 5, 6, 4]),
         ] {
             let found = expendable_tasks(tasks.iter(), |_| true, need);
             assert_eq!(

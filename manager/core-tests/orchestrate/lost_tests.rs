@@ -6,7 +6,7 @@ use manager_core::orchestrate::shortfall;
 use manager_core::txn::{Action, Txn};
 use manager_core::{admit, assignments};
 use model::job::RunState;
-use model::object::{ContainerStatus, NodeState, NodeStatus, Task, TaskStatus};
+use model::object::{Activity, ContainerStatus, NodeState, NodeStatus, Object, Task, TaskStatus};
 use model::spec::{OnDisconnect, RestartCondition, ServiceMode, ServiceSpec};
 use model::task_state::TaskState;
 use model::{NodeId, TaskId};
@@ -214,6 +214,30 @@ fn the_loss_of_a_host_uses_up_no_restart_attempt() {
     let second = sim.running()[0].id;
     report(&mut sim, second, TaskState::Failed);
     sim.run(30);
+    assert_eq!(sim.running().len(), 1);
+}
+
+#[test]
+fn a_task_without_disk_space_uses_up_no_restart_attempt() {
+    let (mut sim, first) = cluster(|spec| {
+        pin(spec);
+        spec.task.restart.max_attempts = 1;
+    });
+    sim.dead.insert(NodeId(1));
+    report(&mut sim, first, TaskState::Failed);
+    for _ in 0..3 {
+        sim.run(6);
+        let next = sim.tasks("web").iter().find(|t| t.is_live()).map(|t| t.id);
+        let mut task = (**sim.state.task(next.expect("a further task")).unwrap()).clone();
+        (task.status.state, task.status.at) = (TaskState::Rejected, sim.state.time());
+        task.status.activity = Activity::Blocked;
+        sim.commit(Txn {
+            expect: Vec::new(),
+            actions: vec![Action::Put(Object::Task(task.into()))],
+        });
+    }
+    sim.dead.clear();
+    sim.run(10);
     assert_eq!(sim.running().len(), 1);
 }
 

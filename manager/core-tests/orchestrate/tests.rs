@@ -1058,7 +1058,7 @@ fn an_encrypted_network_needs_nodes_with_keys() {
 }
 
 #[test]
-fn a_node_with_a_full_disk_keeps_its_tasks_and_gets_no_new_ones() {
+fn a_node_with_a_full_disk_keeps_its_tasks_and_is_the_last_choice() {
     let mut sim = Sim::new(2);
     sim.create(spec("a", 2));
     sim.run(10);
@@ -1083,12 +1083,6 @@ fn a_node_with_a_full_disk_keeps_its_tasks_and_gets_no_new_ones() {
     has(&[1, 2], &mut sim);
     sim.scale(7);
     sim.run(10);
-    let tasks = sim.tasks("web");
-    let waits = tasks
-        .iter()
-        .filter(|t| t.status.error.contains("disk nearly full on 2 nodes"));
-    assert_eq!(waits.count(), 1);
-    has(&[2], &mut sim);
     assert_eq!(sim.nodes(), [1, 1, 2, 2, 2, 2, 2]);
 }
 

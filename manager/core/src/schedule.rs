@@ -383,6 +383,8 @@ struct ClassFit {
     path: spread::Path,
     /// The share of such a node that the task would use, in millionths.
     share: u32,
+    /// The index in [`NodeChoice::fits`].
+    tier: usize,
 }
 
 impl ClassFit {
@@ -391,6 +393,7 @@ impl ClassFit {
             one: one.clone(),
             path: spread::path(one, &task.spec.placement.spread),
             share: Fullness::share_of(task, one),
+            tier: usize::from(one.description.disk_is_short),
         }
     }
 }
@@ -406,7 +409,8 @@ struct NodeChoice {
     /// Classes of nodes on which the task may run. The nodes of a class are equal for the scheduler, except for their
     /// load.
     classes: BTreeMap<NodeClass, ClassFit>,
-    fits: spread::SpreadTree<Rank>,
+    /// The suitable nodes with free disk space, and those with a nearly full disk, which come last also in a spread.
+    fits: [spread::SpreadTree<Rank>; 2],
     places: BTreeMap<NodeId, Candidate>,
     /// Nodes that are examined one by one, because the service has or had tasks there. The index of classes does not
     /// return them any more.
@@ -450,7 +454,7 @@ impl NodeChoice {
         };
         let mut choice = Self {
             classes: classes.into_iter().filter_map(kind).collect(),
-            fits: spread::SpreadTree::new(),
+            fits: [spread::SpreadTree::new(), spread::SpreadTree::new()],
             places: BTreeMap::new(),
             known: BTreeSet::new(),
             offers: None,
@@ -504,7 +508,7 @@ impl NodeChoice {
             fullness,
             leads,
         };
-        self.fits.insert(&kind.path, place.rank, place.tasks);
+        self.fits[kind.tier].insert(&kind.path, place.rank, place.tasks);
         self.places.insert(id, place);
         true
     }
@@ -532,7 +536,7 @@ impl NodeChoice {
     }
 
     fn best(&self) -> Option<NodeId> {
-        let best = self.fits.best()?.id;
+        let best = self.fits.iter().find_map(spread::SpreadTree::best)?.id;
         Some(NodeId(match self.task.spec.placement.strategy {
             PlacementStrategy::Spread => best,
             PlacementStrategy::Binpack => !best,
@@ -545,7 +549,7 @@ impl NodeChoice {
             return;
         };
         if let Some(kind) = self.classes.get(&place.class) {
-            self.fits.remove(&kind.path, place.rank, place.tasks);
+            self.fits[kind.tier].remove(&kind.path, place.rank, place.tasks);
         }
         self.known.insert(id);
         self.add(state, closed, id, false, load);

@@ -430,6 +430,7 @@ pub enum Activity {
     /// The task is prepared, and waits for services on which it depends.
     Waiting,
     /// The start waits for a mount, a file server or a volume driver. The message names it.
+    /// For a rejected task: its node had no space for it, and the error names the way out.
     Blocked,
 }
 

@@ -224,7 +224,8 @@ impl ImageStore {
         &self.inner.changes
     }
 
-    pub(crate) fn root(&self) -> &Path {
+    /// Returns the folder of the store.
+    pub fn root(&self) -> &Path {
         &self.inner.root
     }
 

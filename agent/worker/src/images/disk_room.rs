@@ -1,5 +1,5 @@
 //! Removes unused images when the disk of the image store is nearly full. If this does not free enough space, the
-//! managers are told to place no new tasks on this node.
+//! managers are told to prefer other nodes.
 
 use std::time::Duration;
 
@@ -68,7 +68,7 @@ impl Images {
             .send_if_modified(|known| std::mem::replace(known, is_short) != is_short);
         if changed && is_short {
             tracing::warn!(
-                "the disk with the images and containers of this node is nearly full: the node gets no new tasks until space is free again"
+                "the disk with the images and containers of this node is nearly full: new tasks prefer other nodes until space is free again"
             );
         } else if changed {
             tracing::info!(

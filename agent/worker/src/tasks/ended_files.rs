@@ -1,5 +1,6 @@
 //! Frees the files that ended tasks keep, when the disk fills up or a user prunes.
 
+use std::io::{self, Write};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,6 +13,10 @@ use crate::blocking::blocking;
 
 /// Time between two looks at the disk. The default delay between two restarts is as long.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
+/// Number of files that the disk must take before a task is prepared. A container needs about half as many.
+const TRIAL_FILES: usize = 64;
+/// Size of each of those files, in bytes.
+const TRIAL_FILE_BYTES: usize = 8 << 10;
 
 impl TaskContext {
     /// Runs as long as the agent. Logs and exit codes stay.
@@ -29,6 +34,24 @@ impl TaskContext {
                 .iter()
                 .for_each(|id| self.runtime.trim(id));
         }
+    }
+
+    /// Whether the disk takes one more container, after ended tasks have lost their files. This blocks.
+    pub(super) fn make_room_for_container(&self) -> bool {
+        if self.space_need() != Some(SpaceNeed::NearlyFull) && !self.volumes.is_data_folder_broken() {
+            return true;
+        }
+        self.trim_if_filling();
+        // Only a write shows whether the daemon can use the blocks that a file system reserves.
+        let write = |_| -> io::Result<_> {
+            let mut file = tempfile::tempfile_in(self.images.store.root())?;
+            file.write_all(&[1; TRIAL_FILE_BYTES])?;
+            Ok(file)
+        };
+        (0..TRIAL_FILES)
+            .map(write)
+            .collect::<io::Result<Vec<_>>>()
+            .is_ok()
     }
 
     /// Measures the disk. `None` if it has enough space. This blocks.

@@ -22,7 +22,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use agent_core::drain::{self, Clients, ConnectionDrain};
-use agent_core::ended_files::loses_files;
+use agent_core::ended_files::{loses_files, no_space_error};
 use agent_core::health::Health;
 use agent_core::hooks::{is_restart_by_policy, needs_post_start, time_before_grace};
 use agent_core::listening::ports_of_service;
@@ -254,6 +254,7 @@ impl Worker {
                     self.forget().await;
                     return;
                 }
+                Step::Prepare if !self.has_room().await => self.reject_for_space(),
                 Step::Prepare => {
                     let goes_on = if self.is_pod() {
                         self.prepare_pod().await
@@ -435,6 +436,28 @@ impl Worker {
 
     fn set_activity(&mut self, activity: Activity, message: impl Into<QuotedText>) {
         self.activity = (activity, message.into());
+    }
+
+    /// Whether the disk has space for this task. A pod asks once, before its containers have workers.
+    async fn has_room(&self) -> bool {
+        if self.pod.is_some() || self.seat.is_some() {
+            return true;
+        }
+        let _permit = self.context.start_limits.look.acquire().await;
+        let context = self.context.clone();
+        blocking(move || context.make_room_for_container())
+            .await
+            .unwrap_or(true)
+    }
+
+    /// Ends the task before it is prepared, so that an update keeps the old one, and the managers can choose another node.
+    fn reject_for_space(&mut self) {
+        let set = self.order.borrow().set.clone();
+        self.set_activity(Activity::Blocked, "no space");
+        self.local.seen = Seen::Failed {
+            error: no_space_error(&self.task, set.tasks.values().map(|task| &**task)),
+            rejected: true,
+        };
     }
 
     /// Fetches the image and creates the container. Returns `false` if the agent is stopping.

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::object::{Service, Task, UpdateState};
+use model::object::{Activity, Service, Task, UpdateState};
 use model::spec::RestartCondition;
 use model::task_state::TaskState;
 use model::{TaskId, Timestamp};
@@ -85,10 +85,11 @@ fn could_not_start(task: &Task) -> bool {
     task.status.state == TaskState::Rejected || (task.status.state == TaskState::Failed && !has_started)
 }
 
-/// Whether a task of a Compose service could not start, as after a failed pull on a new node. Its restart policy judges only a
-/// program that has run.
+/// Whether a task could not start, and is no attempt: its node had no space for it, or it belongs to a Compose service, whose
+/// restart policy judges only a program that has run.
 pub(super) fn is_tried_again(task: &Task) -> bool {
-    task.spec.rules().has_docker_restarts && task.iteration == 0 && could_not_start(task)
+    let is_excused = task.status.activity == Activity::Blocked || task.spec.rules().has_docker_restarts;
+    is_excused && task.iteration == 0 && could_not_start(task)
 }
 
 /// The tasks of a slot that should have replaced a task that died with its host, but whose program never started, as on a

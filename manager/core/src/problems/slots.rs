@@ -336,10 +336,8 @@ fn hindrance(state: &State, task: &Task) -> Option<SlotGap> {
         _ if error.is_empty() || task.has_started() => return None,
         _ if is_unplaced && (is_shut_out(state, task) || waits_for_move(state, task)) => return None,
         _ if is_unplaced => format!("{name} has no node: {error}"),
-        Activity::Fetching => format!("{name}: {error}"),
-        Activity::Hook | Activity::Other | Activity::NotReady | Activity::Waiting | Activity::Blocked => {
-            return None;
-        }
+        Activity::Fetching | Activity::Blocked => format!("{name}: {error}"),
+        Activity::Hook | Activity::Other | Activity::NotReady | Activity::Waiting => return None,
     };
     Some(SlotGap {
         is_unplaced,
@@ -430,9 +428,9 @@ fn ending(task: &Task) -> String {
         Some(_) if task.status.activity == Activity::NotReady => format!("{name} was stopped as unhealthy"),
         Some(code) => format!("{name} ended with exit code {code}"),
         None if task.status.state == TaskState::Rejected => match task.status.activity {
-            Activity::Fetching => format!("{name}: {}", task.status.error),
+            Activity::Fetching | Activity::Blocked => format!("{name}: {}", task.status.error),
             Activity::Hook => format!("a pre_start hook of {name} has failed"),
-            Activity::Other | Activity::NotReady | Activity::Waiting | Activity::Blocked => {
+            Activity::Other | Activity::NotReady | Activity::Waiting => {
                 format!("the node of {name} could not create its container")
             }
         },

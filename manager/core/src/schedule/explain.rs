@@ -237,7 +237,6 @@ fn words(refused: ExclusionReason) -> &'static str {
         ExclusionReason::Affinity => "affinity not satisfied",
         ExclusionReason::Kept => "kept for tasks of higher priority",
         ExclusionReason::VolumeSpace => "insufficient disk space for volumes",
-        ExclusionReason::Disk => "disk nearly full",
         ExclusionReason::Unregistered => "not heard of since the leader changed",
     }
 }
@@ -255,7 +254,6 @@ fn asked_of(state: &State, refused: ExclusionReason, task: &Task) -> String {
         | ExclusionReason::Volume
         | ExclusionReason::CannotEncrypt
         | ExclusionReason::Kept
-        | ExclusionReason::Disk
         | ExclusionReason::Manager
         | ExclusionReason::Unregistered => {}
         ExclusionReason::Generic => {
@@ -356,7 +354,6 @@ fn reason(state: &State, node: &Node, refused: ExclusionReason, task: &Task) -> 
         | ExclusionReason::Generic
         | ExclusionReason::Affinity
         | ExclusionReason::Kept
-        | ExclusionReason::Disk
         | ExclusionReason::Manager
         | ExclusionReason::Unregistered => asked(),
     }

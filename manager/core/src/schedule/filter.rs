@@ -48,8 +48,6 @@ pub enum ExclusionReason {
     Kept,
     /// Other volumes reserve too much of the node's disk for the new volumes of the task.
     VolumeSpace,
-    /// The disk of the node is nearly full.
-    Disk,
     /// The node has not registered with the new leader yet (see [`crate::nodes::node_health::UnregisteredNodes`]).
     Unregistered,
 }
@@ -110,16 +108,16 @@ impl Requirements {
     /// Whether the common properties of a node class make all its nodes unsuitable. `node` is any node of the class.
     pub(super) fn refuses_class(&self, node: &Node, task: &Task) -> bool {
         let holds = |all: &Vec<Constraint>| all.iter().all(|c| c.names_one_node() || c.holds(node));
-        self.closed(node).is_some()
+        self.is_closed(node)
             || !self.constraints.as_ref().is_some_and(holds)
             || !runs_on(node, &task.spec)
             || cannot_encrypt(node, task)
             || !fits(NodeReservations::default(), node, task)
     }
 
-    /// The reason why a node takes no new task. A pause or a short disk does not keep a task from the home of its
+    /// Whether a node takes no new task. A pause does not keep a task from the home of its
     /// volume or path, because the task can run nowhere else. Neither does a drain after a move has failed, if it lets tasks wait for their data.
-    fn closed(&self, node: &Node) -> Option<ExclusionReason> {
+    fn is_closed(&self, node: &Node) -> bool {
         let has_files = |need: &PathNeed| need.is_settled() && need.only_node() == Some(node.id);
         let is_home = self.volumes.home() == Some(node.id) || self.paths.iter().any(has_files);
         let keeps_own = || match node.spec.availability {
@@ -132,10 +130,7 @@ impl Requirements {
             }
         };
         let is_passed = self.passes_pause && node.spec.availability == Availability::Pause;
-        if !(takes(node) || node.status.state == NodeState::Ready && (is_passed || is_home && keeps_own())) {
-            return Some(ExclusionReason::NotReady);
-        }
-        (node.description.disk_is_short && !is_home).then_some(ExclusionReason::Disk)
+        !(takes(node) || node.status.state == NodeState::Ready && (is_passed || is_home && keeps_own()))
     }
 
     /// Whether the node could take the task if all tasks there stopped. The class of the node must be suitable.
@@ -194,8 +189,8 @@ pub(super) fn check_by(
     if !asked.paths.iter().all(|need| need.allows(node)) && asked.holds(node) {
         return Some(ExclusionReason::Path);
     }
-    if let Some(closed) = asked.closed(node) {
-        return Some(closed);
+    if asked.is_closed(node) {
+        return Some(ExclusionReason::NotReady);
     }
     if !has_room(state, node, task) {
         return Some(ExclusionReason::Resources);

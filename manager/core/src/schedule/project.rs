@@ -44,7 +44,7 @@ fn follows_project(task: &Task) -> bool {
         && placement.strategy == PlacementStrategy::Spread
 }
 
-/// Whether a node has no other replica, can be reached, and does not fail the service again and again.
+/// Whether a node has no other replica, can be reached, has disk space, and does not fail the service again and again.
 fn is_good(state: &State, task: &Task, load: &ServiceLoad, node: NodeId) -> bool {
     let failed_starts = state.tasks_of_slot(task.service, task.slot).filter(|old| {
         (old.node, old.spec_version) == (Some(node), task.spec_version)
@@ -56,5 +56,5 @@ fn is_good(state: &State, task: &Task, load: &ServiceLoad, node: NodeId) -> bool
         && failed_starts.count() < STARTS_AT_FILES_MAX
         && state
             .node(node)
-            .is_some_and(|own| own.status.unreached.is_empty())
+            .is_some_and(|own| own.status.unreached.is_empty() && !own.description.disk_is_short)
 }
