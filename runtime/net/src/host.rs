@@ -1,6 +1,7 @@
 //! Everything that the dataplane changes in the host's own namespace: its link, forwarding and the firewall.
 
 pub(crate) mod addresses;
+mod bans;
 pub(crate) mod docker_user;
 pub(crate) mod firewall;
 pub(crate) mod forwarding;

@@ -232,9 +232,15 @@ fn a_ban_in_forward_holds_wherever_no_wider_refusal_comes_before_it() {
         "-A FORWARD -s 10.99.0.3 -j ACCEPT; -A FORWARD -s 10.99.0.0/24 -j DROP",
         "-A FORWARD -j own; -A own -s 10.99.0.2 -j DROP; -A own -j RETURN",
         "-A FORWARD -s 10.99.0.2 -j own; -A own -j DROP",
+        // These refusals leave other ports open.
+        "-A FORWARD -d 198.51.100.0/24 -j DROP; -A FORWARD -d 169.254.0.0/16 -j DROP; -A FORWARD -s 10.99.0.2 -j DROP",
+        "-A FORWARD -p icmp -j DROP; -A FORWARD -p tcp --dport 6881:6889 -j DROP; -A FORWARD -s 10.99.0.2 -j DROP",
+        "-A FORWARD -j own; -A own -m string --algo bm --string evil -j DROP; -A own -s 10.99.0.2 -j DROP",
+        "-A FORWARD -m recent --rcheck -j DROP; -A FORWARD -m iprange --src-range 10.99.0.0-10.99.0.2 -j DROP",
+        "-A FORWARD -p tcp -m conntrack --ctorigdstport 25 -j own; -A own -j DROP; -A FORWARD -s 10.99.0.2 -j DROP",
         // The accept stays before a chain that refuses everybody, and before one that rswarm cannot follow.
-        "-A FORWARD -s 10.99.0.2 -j DROP; -A FORWARD -j own; -A own -j REJECT; -A FORWARD -s 192.0.2.9 -j DROP",
-        "-A FORWARD -s 10.99.0.2 -j DROP; -A FORWARD -g own; -A FORWARD -s 192.0.2.9 -j DROP",
+        "-A FORWARD -s 10.99.0.2 -j DROP; -A FORWARD -j own; -A own -j REJECT",
+        "-A FORWARD -s 10.99.0.2 -j DROP; -A FORWARD -g own",
         // Docker has started. Answers do not pass its jump.
         "-I FORWARD -j DOCKER-USER; -A DOCKER-USER -p tcp --sport 8000 -j DROP; -A FORWARD -s 10.99.0.2 -j DROP",
     ] {
@@ -249,6 +255,53 @@ fn a_ban_in_forward_holds_wherever_no_wider_refusal_comes_before_it() {
             assert!(site.call(2, ANSWER_LIMIT).is_ok(), "{rules}");
         }
     }
+}
+
+#[test]
+fn ports_pass_a_default_and_the_ban_that_misses_them_is_a_problem() {
+    let site = Site::new();
+    let ban = "-A FORWARD -s 192.0.2.9 -j DROP";
+    let problem = |rules: &str| {
+        site.host
+            .run("iptables -F; iptables -P FORWARD DROP; nft add chain ip filter own");
+        site.host
+            .run(&format!("iptables {}", rules.replace(';', "; iptables")));
+        let blocking = site.host.repair().blocking_firewalls;
+        site.works_for(3, rules);
+        String::from_iter(blocking.iter().filter_map(|one| one.block("rs-f")))
+    };
+    for (default, name) in [
+        ("-j own; -A own -j REJECT", "refusal in own"),
+        ("-g own", "refusal in FORWARD"),
+        ("-i eth0 -j own; -A own -j DROP", "refusal with -i eth0 in own"),
+        ("-d 172.16.0.0/12 -j DROP", "-d 172.16.0.0/12"),
+        ("-p tcp -j DROP", "refusal"),
+        ("! -s 192.0.2.1 -j DROP", "refusal"),
+        ("-p tcp ! --dport 22 -j DROP", "refusal"),
+        ("-p tcp --dport 1:65535 -j DROP", "refusal"),
+        ("-p tcp -m multiport --dports 1:65535 -j DROP", "refusal"),
+        ("-m recent ! --rcheck -j DROP", "refusal"),
+        ("-m string --algo bm ! --string good -j DROP", "refusal"),
+        ("-m iprange ! --src-range 192.0.2.1-192.0.2.5 -j DROP", "refusal"),
+    ] {
+        assert_eq!(problem(&format!("-A FORWARD {default}")), "");
+        let said = problem(&format!("-A FORWARD {default}; {ban}"));
+        assert!(
+            said.contains("ban of 192.0.2.9/32") && said.contains(name),
+            "{default}: {said}"
+        );
+        // The two remedies.
+        assert_eq!(problem(&format!("{ban}; -A FORWARD {default}")), "");
+        assert_eq!(problem(&format!("-A FORWARD -o eth1 {default}; {ban}")), "");
+    }
+    let jail = |ports| {
+        format!("-A FORWARD -p tcp -m multiport --dports {ports} -j own; -A own -s 192.0.2.9 -j DROP")
+    };
+    assert!(problem(&jail("443,8080")).contains("8080:80, which its chain sees as 80"));
+    assert_eq!(problem(&jail("80,8080")), "");
+    assert_eq!(problem(&jail("22,25")), "");
+    let read = inside(&site.host.lan.namespace(1), || DockerUserRules::of_host(false));
+    assert!(read.unwrap().exist, "a new route gets a warning");
 }
 
 #[test]
@@ -309,6 +362,15 @@ fn the_real_ufw_keeps_its_bans_and_lets_containers_work() {
         assert!(site.visit(2, SILENCE).is_err(), "{line}");
         let read = inside(&site.host.lan.namespace(1), || DockerUserRules::of_host(false));
         assert_eq!(read.unwrap().gap, None, "{line}");
+    }
+    for rule in [
+        "deny proto tcp to any port 25",
+        "deny to 198.51.100.0/24",
+        "limit proto tcp to any port 22",
+    ] {
+        site.change(&unpacked(&format!("'ufw route {rule}'")));
+        site.works_for(3, rule);
+        assert!(site.visit(2, SILENCE).is_err(), "{rule}");
     }
     site.change(&unpacked("'ufw route delete deny from 10.99.0.2; ufw reload'"));
     site.works_for(2, "without the ban");

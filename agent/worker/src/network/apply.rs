@@ -166,10 +166,10 @@ impl TaskNetwork {
         let _ = self.plane.set_upstream(servers).await;
     }
 
-    /// Why the firewall of the host blocks its containers, with the way out; `None` if it does not, or if there are none.
+    /// Why the firewall of the host blocks its containers or misses a ban, with the way out.
     pub(crate) fn firewall_block(&self) -> Option<String> {
-        let block = self.log.firewall_block(&self.plane.host_link())?;
-        (!self.plane.attached().is_empty()).then_some(block)
+        let has_containers = !self.plane.attached().is_empty();
+        self.log.firewall_block(&self.plane.host_link(), has_containers)
     }
 
     /// The address at which every container of this host can reach the host.

@@ -80,11 +80,12 @@ impl ProblemLog {
         *known = now;
     }
 
-    /// Why a firewall blocks the containers behind `link`, with the way out.
-    pub(super) fn firewall_block(&self, link: &str) -> Option<String> {
+    /// Why a firewall blocks the containers behind `link` or misses a ban, with the way out. A host without containers has published ports too.
+    pub(super) fn firewall_block(&self, link: &str, has_containers: bool) -> Option<String> {
         self.firewall
             .lock()
             .iter()
+            .filter(|firewall| has_containers || matches!(firewall, BlockingFirewall::MissedBan(_)))
             .find_map(|firewall| firewall.block(link))
     }
 

@@ -60,7 +60,7 @@ pub(super) fn find(state: &State, facts: Option<&NodeFacts>, node: &Node, name: 
         raw.because(&facts.packet_loss);
     }
     if !facts.firewall.is_empty() {
-        let summary = format!("The firewall of node {name} may block its containers");
+        let summary = format!("The firewall of node {name} may block its containers, or miss a ban");
         let raw = out.add(
             K::FirewallBlocks,
             object("node", name, None),

@@ -240,8 +240,8 @@ async fn network(trials: &mut Trials) -> Result<Vec<String>, String> {
     let name = |chain| match chain {
         BlockingFirewall::Firewalld => Some("firewalld".to_owned()),
         BlockingFirewall::Chain(name) => Some(name),
-        // The check `firewall` reports it.
-        BlockingFirewall::Legacy => None,
+        // The check `firewall` reports them.
+        BlockingFirewall::Legacy | BlockingFirewall::MissedBan(_) => None,
     };
     Ok(closed.into_iter().filter_map(name).collect())
 }

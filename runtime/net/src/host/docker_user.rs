@@ -7,6 +7,7 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 
 use crate::family::Family;
+use crate::host::bans::Bans;
 use crate::host::owner_rules::{
     self, COMMENT_PREFIX, bridge_among, docker_source, is_of_docker, may_be_sent, names_our_link,
 };
@@ -180,7 +181,7 @@ fn reached_by_others(tables: &mut Socket, family: u8) -> io::Result<BTreeSet<Str
 /// The operator's rules in `DOCKER-USER` of this host.
 #[derive(Debug, Default)]
 pub struct DockerUserRules {
-    /// Whether there are any.
+    /// Whether there are any, or bans in `FORWARD`.
     pub exist: bool,
     /// Why some of them, or other rules of the host's firewall, do not hold for the containers of this host.
     pub gap: Option<String>,
@@ -199,24 +200,32 @@ impl DockerUserRules {
     /// The advice for [`Self::need_own_jump`].
     pub const JUMP_WARNING: &str = "only a rule of rswarm leads to DOCKER-USER, so loading a file of rules without it may open the published ports until the daemon restores it. \
         Run `iptables -A FORWARD -j DOCKER-USER`, or the same with ip6tables, and put that rule into your file, after the bans in FORWARD. \
-        Packets that this host routes then pass DOCKER-USER too";
+        Packets that this host routes then pass DOCKER-USER too. \
+        With firewalld, run `firewall-cmd --permanent --direct --add-rule ipv4 filter FORWARD 0 -j DOCKER-USER` and `firewall-cmd --reload` instead";
 
     /// Reads the rules. Blocks.
     pub fn of_host(has_docker: bool) -> Self {
         let read = Self::read().and_then(|rules| {
             Ok((
                 rules,
+                Bans::read(&mut Socket::netfilter()?, (TABLE, FORWARD), DOCKER_USER)?,
                 owner_rules::gaps((TABLE, FORWARD), DOCKER_USER, has_docker)?,
             ))
         });
-        let (rules, others) = read.unwrap_or_else(|error| {
+        let (rules, bans, others) = read.unwrap_or_else(|error| {
             let gap = format!("cannot check the chain DOCKER-USER and the rest of the firewall, so its rules may not hold: {error}");
-            (Self::default(), Vec::from_iter(has_docker.then_some(gap)))
+            (Self::default(), Bans::default(), Vec::from_iter(has_docker.then_some(gap)))
         });
         let legacy = has_legacy_filter().then(|| Self::LEGACY_WARNING.to_owned());
-        let gaps: Vec<String> = rules.gap.into_iter().chain(others).chain(legacy).collect();
+        let gaps: Vec<String> = rules
+            .gap
+            .into_iter()
+            .chain(bans.missed)
+            .chain(others)
+            .chain(legacy)
+            .collect();
         Self {
-            exist: rules.exist,
+            exist: rules.exist || bans.exist,
             need_own_jump: rules.need_own_jump,
             gap: (!gaps.is_empty()).then(|| gaps.join(". Also, ")),
         }

@@ -9,6 +9,7 @@ use tokio::io::unix::AsyncFd;
 
 use crate::error::{NetError, failed_to};
 use crate::family::Family;
+use crate::host::bans::{Bans, Refusals};
 use crate::host::docker_user::{self, AnswerMatch, DOCKER_USER};
 use crate::host::owner_rules::{self, COMMENT_PREFIX};
 use crate::host::uplink::{TABLE_PREFIX, Uplink};
@@ -23,7 +24,7 @@ pub(crate) const FIREWALLD_FORWARD: (&str, &str) = ("firewalld", "filter_FORWARD
 /// The chain (with its table) in which firewalld filters received packets.
 pub(crate) const FIREWALLD_INPUT: (&str, &str) = ("firewalld", "filter_INPUT");
 
-/// A firewall of the host that may drop packets of containers.
+/// A firewall of the host that may drop packets of containers, or whose ban misses them.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum BlockingFirewall {
     /// firewalld, if it lets no other program change its table (`NftablesTableOwner`).
@@ -32,6 +33,8 @@ pub enum BlockingFirewall {
     Legacy,
     /// A chain of another program: its name and its table.
     Chain(String),
+    /// A ban in `FORWARD` that does not hold for a published port: the reason and the remedy.
+    MissedBan(String),
 }
 
 impl BlockingFirewall {
@@ -45,6 +48,7 @@ impl BlockingFirewall {
             Self::Chain(chain) => Some(format!(
                 "the chain {chain:.100} drops packets by default. Unless one of its rules accepts them, {effect}: put the rules `iifname {link} accept` and `oifname {link} accept` before its final drop or reject, which opens all published ports. The warning ends within 2 minutes"
             )),
+            Self::MissedBan(text) => Some(text.clone()),
             Self::Legacy => None,
         }
     }
@@ -96,6 +100,9 @@ pub(crate) fn open(tables: &mut Socket, uplink: &Uplink) -> Result<BTreeSet<Bloc
     if docker_user::has_legacy_filter() {
         blocking.insert(BlockingFirewall::Legacy);
     }
+    // `DockerUserRules` reports rules that cannot be read.
+    let bans = Bans::read(tables, IPTABLES_FORWARD, DOCKER_USER).unwrap_or_default();
+    blocking.extend(bans.missed.map(BlockingFirewall::MissedBan));
     Ok(blocking)
 }
 
@@ -190,12 +197,13 @@ impl Opening {
 struct Places {
     jumps: Option<usize>,
     accepts: Option<usize>,
-    /// That of [`owner_rules::last_ban`].
+    /// That of [`Refusals::last_ban`].
     ban: Option<usize>,
 }
 
 impl Places {
-    fn read(tables: &mut Socket, chain: &Chain, found: &[FoundRule], comment: &str) -> io::Result<Self> {
+    fn read(tables: &mut Socket, chain: &Chain, found: &[FoundRule], uplink: &Uplink) -> io::Result<Self> {
+        let comment = comment(uplink);
         let docker = found.iter().position(is_jump_of_docker).unwrap_or(found.len());
         // The rules keep their place, so what the operator has put before them still holds.
         let place = |is_wanted: fn(Opening) -> bool| {
@@ -206,7 +214,7 @@ impl Places {
         let ban = match chain.hook {
             HookPoint::Input => None,
             HookPoint::Forward => {
-                owner_rules::last_ban(tables, chain, (found, accepts.unwrap_or(0)), DOCKER_USER)?
+                Refusals::read(tables, (chain, found), uplink, DOCKER_USER)?.last_ban(accepts.unwrap_or(0))
             }
         };
         Ok(Self { jumps, accepts, ban })
@@ -242,7 +250,7 @@ fn open_chain(tables: &mut Socket, chain: &Chain, uplink: &Uplink) -> io::Result
         jumps = Some(AnswerMatch::choose(tables, chain, uplink)?);
     }
     let found = nft::rules(tables, chain.family, &chain.table, &chain.name)?;
-    let places = Places::read(tables, chain, &found, &comment)?;
+    let places = Places::read(tables, chain, &found, uplink)?;
     let up_to = |place: Option<usize>| &found[..place.map_or(0, |at| at + 1)];
     // Two dataplanes may follow the same rule in any order, so only the rules of other programs count.
     let rank = |place| {
@@ -367,7 +375,7 @@ async fn wait_for(socket: &AsyncFd<Socket>, matters: impl Fn(u16, &[u8]) -> bool
     }
 }
 
-/// Whether a change removed or copied a rule of rswarm, or added a chain or a rule that may drop packets of containers.
+/// Whether a change removed or copied a rule of rswarm, added a chain, or added or removed a rule that may drop packets of containers.
 fn needs_repair(kind: u16, body: &[u8], table: &str, comment: &str) -> bool {
     const TABLE_DELETED: u16 = short(libc::NFT_MSG_DELTABLE);
     const RULE_DELETED: u16 = short(libc::NFT_MSG_DELRULE);
@@ -386,7 +394,10 @@ fn needs_repair(kind: u16, body: &[u8], table: &str, comment: &str) -> bool {
     // The upper byte is the subsystem.
     match kind & 0xff {
         TABLE_DELETED => is_our_table,
-        RULE_DELETED => is_our_table || FoundRule::read(all).is_some_and(|rule| rule.comment == comment),
+        RULE_DELETED => {
+            is_our_table
+                || FoundRule::read(all).is_some_and(|rule| rule.comment == comment || may_move_accept(&rule))
+        }
         RULE_ADDED => FoundRule::read(all).is_some_and(|rule| {
             if is_our_table {
                 !rule.is_original

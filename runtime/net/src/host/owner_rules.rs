@@ -1,4 +1,4 @@
-//! Reads the firewall of the host's owner, finds its bans, and names the rules that were written for containers but do not match ours. It changes nothing.
+//! Reads the firewall of the host's owner, and names the rules that were written for containers but do not match ours. It changes nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -52,73 +52,6 @@ fn final_verdict(tables: &mut Socket, base: &Chain, name: &str, jumps: u8) -> io
         }
     }
     Ok(None)
-}
-
-/// What a rule, with the chains to which it leads, may do to a client of a published port. The greatest effect counts.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Effect {
-    Passes,
-    /// It refuses only clients with certain addresses.
-    Bans,
-    /// It may refuse any client, or rswarm cannot read it.
-    Refuses,
-}
-
-/// `chains` keeps the effects of those that were read, so that each is read once. The kernel allows no loop of jumps.
-fn effect(
-    tables: &mut Socket,
-    base: &Chain,
-    rule: &RuleMatches,
-    chains: &mut BTreeMap<String, Effect>,
-) -> io::Result<Effect> {
-    if !has_links_of_clients(rule) || rule.selects_by(&[Criterion::OtherState]) {
-        return Ok(Effect::Passes);
-    }
-    let of_verdict = match &rule.verdict {
-        _ if rule.is_opaque => Effect::Refuses,
-        Verdict::Refuse => Effect::Refuses,
-        Verdict::Continue | Verdict::Accept | Verdict::Return => Effect::Passes,
-        Verdict::Jump(next) if chains.contains_key(next) => chains[next],
-        Verdict::Jump(next) => {
-            // The rules may change while they are read.
-            chains.insert(next.clone(), Effect::Refuses);
-            let mut greatest = Effect::Passes;
-            for inner in nft::rules(tables, base.family, &base.table, next)? {
-                greatest = greatest.max(effect(tables, base, &inner.matches, chains)?);
-            }
-            chains.insert(next.clone(), greatest);
-            greatest
-        }
-    };
-    let names_source = rule.source.is_some_and(|network| network.prefix_len() > 0);
-    Ok(if names_source {
-        of_verdict.min(Effect::Bans)
-    } else {
-        of_verdict
-    })
-}
-
-/// The index of the last ban among the `rules` of `base` that our accept can follow, without following a rule that may refuse other
-/// clients. They have passed `user_chain` and the rules before `start` in any case.
-pub(super) fn last_ban(
-    tables: &mut Socket,
-    base: &Chain,
-    (rules, start): (&[FoundRule], usize),
-    user_chain: &str,
-) -> io::Result<Option<usize>> {
-    let (mut last, mut chains) = (None, BTreeMap::from([(user_chain.to_owned(), Effect::Passes)]));
-    for (at, rule) in rules.iter().enumerate().skip(start) {
-        // In a base chain, `return` leads to the policy.
-        if rule.matches.verdict == Verdict::Return {
-            break;
-        }
-        match effect(tables, base, &rule.matches, &mut chains)? {
-            Effect::Passes => {}
-            Effect::Bans => last = Some(at),
-            Effect::Refuses => break,
-        }
-    }
-    Ok(last)
 }
 
 /// A refusal behind our accepts that would hit only some clients: a ban, or the end of a list of allowed clients. A refusal of all
@@ -206,7 +139,7 @@ fn met_by_clients(
 }
 
 /// Whether the links of a rule may be those of a packet from outside to our link. libvirt writes the rules for its bridges itself.
-fn has_links_of_clients(rule: &RuleMatches) -> bool {
+pub(super) fn has_links_of_clients(rule: &RuleMatches) -> bool {
     let is_outgoing = names_our_link(&rule.inputs)
         || bridge_among(&rule.inputs).is_some()
         || rule.inputs == ["lo"]
@@ -275,15 +208,15 @@ pub(super) fn gaps(shared: (&str, &str), user_chain: &str, has_docker: bool) -> 
 }
 
 /// The numbers that a published port has on the way to its containers.
-struct PortNumbers {
-    published: u16,
+pub(super) struct PortNumbers {
+    pub(super) published: u16,
     /// After the host's DNAT. It may differ for a port at one address.
-    inner: u16,
-    target: u16,
+    pub(super) inner: u16,
+    pub(super) target: u16,
 }
 
 /// The published ports of this host.
-fn published_ports(tables: &mut Socket, chains: &[Chain]) -> io::Result<Vec<PortNumbers>> {
+pub(super) fn published_ports(tables: &mut Socket, chains: &[Chain]) -> io::Result<Vec<PortNumbers>> {
     let mut ports = Vec::new();
     for (family, table) in Uplink::tables_among(chains) {
         let mut read = |map| -> io::Result<Vec<_>> {

@@ -86,13 +86,13 @@ impl NewPorts {
         if let Some(host) = with_rules {
             if self.has_routes {
                 gaps.push(format!(
-                    "the rules in DOCKER-USER on {host} do not hold for routes"
+                    "the rules in DOCKER-USER and the bans in FORWARD on {host} do not hold for routes, whose clients pass INPUT"
                 ));
             }
             if !without.is_empty() && self.ports.iter().any(|port| port.host_ip.is_empty()) {
                 let others = without.join(", ");
                 gaps.push(format!(
-                    "the rules in DOCKER-USER on {host} do not close the published ports on {others:.200}"
+                    "the rules in DOCKER-USER and the bans in FORWARD on {host} do not close the published ports on {others:.200}"
                 ));
             }
         }

@@ -50,6 +50,8 @@ const NFTA_BITWISE_XOR: u16 = 5;
 const NFTA_CMP_SREG: u16 = 1;
 const NFTA_CMP_OP: u16 = 2;
 const NFTA_CMP_DATA: u16 = 3;
+const NFTA_RANGE_OP: u16 = 2;
+const NFTA_RANGE_TO_DATA: u16 = 4;
 const NFTA_LOOKUP_SET: u16 = 1;
 const NFTA_LOOKUP_SREG: u16 = 2;
 const NFTA_LOOKUP_DREG: u16 = 3;
@@ -418,6 +420,8 @@ pub(crate) enum Field {
     Output,
     Mark,
     ConnectionStatus,
+    ConnectionState,
+    Protocol,
     Source(Family),
     Destination(Family),
     Port,
@@ -430,12 +434,17 @@ impl Field {
             Self::Mark => Some(Criterion::Mark),
             Self::Source(_) => Some(Criterion::Source),
             Self::Destination(_) => Some(Criterion::Destination),
-            Self::Family | Self::Output | Self::ConnectionStatus | Self::Port => None,
+            Self::Family
+            | Self::Output
+            | Self::ConnectionStatus
+            | Self::ConnectionState
+            | Self::Protocol
+            | Self::Port => None,
         }
     }
 }
 
-/// Something by which a rule selects packets in any way: also negated, or by a range or a set.
+/// Something by which a rule selects packets in any way: also negated, unless it says otherwise, or by a range or a set.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Criterion {
     Input,
@@ -444,8 +453,12 @@ pub(crate) enum Criterion {
     Mark,
     /// An address or port that the connection had before DNAT.
     Original,
-    /// Packets that begin no ordinary connection: states without `NEW`, or a routing header of IPv6.
+    /// Packets that begin no ordinary connection: states without `NEW`, other protocols than TCP and UDP, or a routing header of IPv6.
     OtherState,
+    /// A set or range of source addresses that is not negated.
+    SourceList,
+    /// A part of the traffic that is not negated: a range of ports, a port before DNAT, a text, or the clients above a rate.
+    Part,
 }
 
 /// What rswarm understands of a rule of any program. Ranges and most negated values are left out.
@@ -491,6 +504,8 @@ impl RuleMatches {
 
     /// A match is a load, perhaps a mask, and a comparison or a lookup.
     pub(super) fn read(expressions: &[u8]) -> Self {
+        const NFT_RANGE_EQ: i32 = 0;
+        const STATE_INVALID: u32 = 1;
         let (mut found, mut field, mut bits) = (Self::default(), None, None);
         for (_, expression) in attributes(expressions) {
             let data = find(expression, NFTA_EXPR_DATA).unwrap_or_default();
@@ -506,11 +521,13 @@ impl RuleMatches {
                         Some(libc::NFT_META_IIFNAME) => Some(Field::Input),
                         Some(libc::NFT_META_OIFNAME) => Some(Field::Output),
                         Some(libc::NFT_META_MARK) => Some(Field::Mark),
+                        Some(libc::NFT_META_L4PROTO) => Some(Field::Protocol),
                         _ => None,
                     };
                 }
                 "payload" => {
                     field = match number(NFTA_PAYLOAD_BASE).zip(number(NFTA_PAYLOAD_OFFSET)) {
+                        Some((libc::NFT_PAYLOAD_NETWORK_HEADER, 9)) => Some(Field::Protocol),
                         Some((libc::NFT_PAYLOAD_NETWORK_HEADER, 12)) => Some(Field::Source(Family::V4)),
                         // In IPv4, the one byte at this place is the TTL.
                         Some((libc::NFT_PAYLOAD_NETWORK_HEADER, 8))
@@ -528,6 +545,9 @@ impl RuleMatches {
                     let mask = bytes(NFTA_BITWISE_MASK);
                     bits = Some(mask.iter().map(|byte| byte.count_ones() as usize).sum());
                     field = loaded;
+                    if loaded == Some(Field::ConnectionState) && mask == STATE_INVALID.to_ne_bytes() {
+                        found.criteria.push(Criterion::OtherState);
+                    }
                     if loaded == Some(Field::ConnectionStatus) {
                         found.status_mask = mask.try_into().map_or(0, u32::from_ne_bytes);
                     }
@@ -542,6 +562,15 @@ impl RuleMatches {
                             found.spared_inputs.push(c_text(&bytes(NFTA_CMP_DATA)));
                         }
                         _ => {}
+                    }
+                }
+                "range" => {
+                    found.has_condition = true;
+                    if loaded == Some(Field::Port)
+                        && number(NFTA_RANGE_OP) == Some(NFT_RANGE_EQ)
+                        && bytes(NFTA_RANGE_TO_DATA) != u16::MAX.to_be_bytes()
+                    {
+                        found.criteria.push(Criterion::Part);
                     }
                 }
                 "lookup" => {
@@ -569,8 +598,11 @@ impl RuleMatches {
                 }
                 "ct" => {
                     found.has_native_conntrack = true;
-                    field =
-                        (number(NFTA_CT_KEY) == Some(libc::NFT_CT_STATUS)).then_some(Field::ConnectionStatus);
+                    field = match number(NFTA_CT_KEY) {
+                        Some(libc::NFT_CT_STATUS) => Some(Field::ConnectionStatus),
+                        Some(libc::NFT_CT_STATE) => Some(Field::ConnectionState),
+                        _ => None,
+                    };
                 }
                 "counter" | "log" => {}
                 _ => found.has_condition = true,
@@ -591,7 +623,12 @@ impl RuleMatches {
             IpNet::new(address, prefix.try_into().ok()?).ok()
         };
         match field {
-            Field::Family | Field::Mark | Field::ConnectionStatus => {}
+            Field::Family | Field::Mark | Field::ConnectionStatus | Field::ConnectionState => {}
+            Field::Protocol => {
+                let has_ports = [libc::IPPROTO_TCP, libc::IPPROTO_UDP].contains(&i32::from(octet(0)));
+                self.criteria
+                    .extend((!has_ports).then_some(Criterion::OtherState));
+            }
             Field::Input => self.inputs.push(c_text(value)),
             Field::Output => self.outputs.push(c_text(value)),
             Field::Source(family) => self.source = network(family),
@@ -606,6 +643,7 @@ impl RuleMatches {
         let port = |at: usize| Some(u16::from_ne_bytes(*info.get(2 * at..)?.first_chunk()?));
         let is_plain = |inversion_at: usize| info.get(inversion_at) == Some(&0);
         self.has_condition |= name != "comment";
+        self.criteria.extend(plain_criterion(name, info));
         match (name, info) {
             ("conntrack", _) => {
                 self.has_conntrack_match = true;
@@ -630,6 +668,33 @@ impl RuleMatches {
 const MATCH_FLAGS_AT: usize = 146;
 const INVERT_FLAGS_AT: usize = 148;
 const STATE_MASK_AT: usize = 150;
+
+/// The criterion of a match of iptables that is known not to be negated. The places are those in linux/netfilter/xt_NAME.h.
+fn plain_criterion(name: &str, info: &[u8]) -> Option<Criterion> {
+    const ORIGINAL_PORT: u16 = 1 << 9;
+    const RECENT_SET: u8 = 2;
+    let byte = |at: usize| info.get(at).copied();
+    let word = |at: usize| Some(u16::from_ne_bytes(*info.get(at..)?.first_chunk()?));
+    let is_part = match name {
+        // Of the two bits, one names the source and the other negates.
+        "set" => return (byte(3)? & 0b11 == 0b10).then_some(Criterion::SourceList),
+        "iprange" => return (byte(64)? & 0x11 == 0x01).then_some(Criterion::SourceList),
+        "string" => byte(149)? & 1 == 0,
+        "recent" => byte(8)? != RECENT_SET && byte(9)? == 0,
+        "connlimit" | "hashlimit" => true,
+        "conntrack" => word(MATCH_FLAGS_AT)? & !word(INVERT_FLAGS_AT)? & ORIGINAL_PORT != 0,
+        // A range up to the last port may mean all of them, and has the ports of answers.
+        "tcp" | "udp" => {
+            word(4)? < word(6)? && word(6)? < u16::MAX && byte(if name == "tcp" { 11 } else { 8 })? == 0
+        }
+        "multiport" => {
+            let has_range = info.get(32..47)?.contains(&1);
+            has_range && byte(47)? == 0 && (1..16).all(|at| word(2 * at) != Some(u16::MAX))
+        }
+        _ => false,
+    };
+    is_part.then_some(Criterion::Part)
+}
 
 fn conntrack_criterion(info: &[u8]) -> Option<Criterion> {
     const STATE: u16 = 1;
