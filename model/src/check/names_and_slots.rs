@@ -24,7 +24,6 @@ pub(super) fn check(spec: &ServiceSpec, out: &mut Problems<'_>) {
         SpecPart::Reach,
         stacks(spec, "reach", &spec.discovery.reach, None),
     );
-    out.note(SpecPart::Reach, outside_first(spec));
     let allowed = &spec.discovery.allow_stacks;
     out.note(
         SpecPart::AllowStacks,
@@ -55,19 +54,6 @@ fn stacks(spec: &ServiceSpec, key: &str, names: &[String], wildcard: Option<&str
     let mut plain = names.iter().filter(|name| Some(name.as_str()) != wildcard);
     let checked = plain.try_for_each(|name| check_name("stack", name));
     checked.map_err(|error| format!("{key}: {error}"))
-}
-
-/// With a raised `ndots`, a resolver asks for `example.com.svc.cluster.local` before `example.com`, and a reached stack can have that name.
-fn outside_first(spec: &ServiceSpec) -> Result<(), String> {
-    // A line of resolv.conf can have several options.
-    let options = spec.task.containers().flat_map(|own| &own.dns.options);
-    let mut dots = options
-        .flat_map(|text| text.split_whitespace())
-        .filter_map(|option| option.strip_prefix("ndots:"));
-    if spec.discovery.reach.is_empty() || dots.all(|number| matches!(number, "0" | "1")) {
-        return Ok(());
-    }
-    Err("reach: with ndots above 1, a reached stack could answer for outside names: remove that DNS option, which the names of the cluster do not need".into())
 }
 
 fn label(kind: &str, text: &str) -> Result<(), String> {
@@ -176,14 +162,7 @@ mod tests {
     #[test]
     fn contradictions_are_refused() {
         type Change = fn(&mut ServiceSpec);
-        fn visit(spec: &mut ServiceSpec, option: &str) {
-            spec.discovery.reach = vec!["a".into()];
-            spec.task.container.dns.options = vec![option.into()];
-        }
-        let rows: [(Change, &str); 20] = [
-            (|s| visit(s, "ndots:2"), "outside names"),
-            (|s| visit(s, "ndots:1"), ""),
-            (|s| s.task.container.dns.options = vec!["ndots:5".into()], ""),
+        let rows: [(Change, &str); 17] = [
             (|s| s.discovery.reach = vec!["a".into(); STACKS_MAX], ""),
             (
                 |s| s.discovery.reach = vec!["a".into(); STACKS_MAX + 1],

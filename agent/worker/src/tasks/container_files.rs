@@ -201,7 +201,10 @@ pub(super) fn files(
             address => hosts.push_str(&format!("{address}\t{name}\n")),
         }
     }
-    let mut resolvers = resolvers::file(&spec.dns, &facts.resolvers);
+    let service = of.task().and_then(|task| set.services.get(&task.service));
+    let guest = service.filter(|service| !service.access.discovery.reach.is_empty());
+    let dns = guest.map(|_| resolvers::outside_first(&spec.dns));
+    let mut resolvers = resolvers::file(dns.as_ref().unwrap_or(&spec.dns), &facts.resolvers);
     if of.spec.host_network {
         // A task in the network of the host resolves names as the host does. Its own lines come first.
         resolvers = host_resolver_copies::content();

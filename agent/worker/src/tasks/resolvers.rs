@@ -99,6 +99,17 @@ pub(crate) fn file(dns: &DnsConfig, host: &Resolvers) -> String {
     text
 }
 
+/// The settings of a task that reaches other stacks, without a raised `ndots`. With that option, a resolver would ask for
+/// `example.com.svc.cluster.local` before `example.com`, and a reached stack can have that name.
+pub(super) fn outside_first(dns: &DnsConfig) -> DnsConfig {
+    let options = dns.options.iter().flat_map(|text| text.split_whitespace());
+    let kept = options.filter(|option| option.strip_prefix("ndots:").is_none_or(|dots| dots == "1"));
+    DnsConfig {
+        options: kept.map(str::to_owned).collect(),
+        ..dns.clone()
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -150,6 +161,22 @@ mod tests {
         }
         let asks = Resolvers::parse("options timeout:1 ndots:5\noptions use-vc\n").options;
         assert_eq!(asks, ["timeout:1", "use-vc"]);
+    }
+
+    #[test]
+    fn a_task_that_reaches_other_stacks_has_no_raised_ndots() {
+        for (given, wanted) in [
+            ("ndots:5", "ndots:0"),
+            ("edns0 ndots:2", "edns0 ndots:0"),
+            ("ndots:1", "ndots:1"),
+        ] {
+            let dns = DnsConfig {
+                options: texts(&[given]),
+                ..DnsConfig::default()
+            };
+            let text = file(&outside_first(&dns), &Resolvers::parse(""));
+            assert!(text.ends_with(&format!("options {wanted}\n")), "{text}");
+        }
     }
 
     #[test]
