@@ -177,6 +177,12 @@ async fn lead(writer: &WriteQueue, sessions: &Sessions, assignments: &Assignment
             Err(ProposeError::TooLarge { .. }) if tried.entry > PLAN_BYTES_MIN => {
                 (limits.service, limits.entry) = (tried.service / 2, tried.entry / 2);
             }
+            // A nearly full disk refuses only large entries.
+            Err(ProposeError::DiskFull { pending: false })
+                if tried.entry > PLAN_BYTES_MIN && log.has_room_for_plans() =>
+            {
+                (limits.service, limits.entry) = (tried.service / 2, tried.entry / 2);
+            }
             Err(error @ ProposeError::TooLarge { .. }) => {
                 tracing::error!("the leader cannot write its planned changes to the Raft log: {error}");
                 dirty.take();
