@@ -16,10 +16,14 @@ pub struct BalancerSettings {
 }
 
 impl BalancerSettings {
-    /// What it means that these trusted proxies are unconfirmed; `None` if all of them use the PROXY protocol.
-    pub fn trust_warning(&self, unconfirmed: &[IpNet]) -> Option<String> {
+    /// The label of a node by which an operator says `true` or `false` before the upgrade from 0.8, which has no such setting: whether
+    /// the trusted proxies write `X-Forwarded-For` themselves.
+    pub const ANSWER_LABEL: &str = "rswarm.proxies-read-http";
+
+    /// A warning about the unconfirmed proxies; `None` if all of them use the PROXY protocol.
+    pub fn trust_warning(&self) -> Option<String> {
         let passes_tcp = |net: &IpNet| self.proxy_protocol.iter().any(|senders| senders.contains(net));
-        let net = unconfirmed.iter().find(|net| !passes_tcp(net))?;
+        let net = self.unconfirmed_proxies.iter().find(|net| !passes_tcp(net))?;
         Some(format!(
             "routes with allow refuse the clients of {net}, because behind a balancer that passes TCP each client could name any address. If the trusted proxies write X-Forwarded-For themselves, run `rswarm swarm update --proxies-read-http`; else use --proxy-protocol instead"
         ))

@@ -481,6 +481,13 @@ pub(crate) fn no_step_is_skipped(bed: &Bed) -> Outcome {
     manager.install(&previous);
     bed.ok(1, raise)?;
     check_package(manager, over_previous, true, "")?;
+    let answer = "node update --label-add rswarm.proxies-read-http=true";
+    bed.ok(1, "swarm update --trusted-proxies 192.0.2.0/24")?;
+    check_package(manager, over_previous, false, answer)?;
+    refuses_upgrade(answer)?;
+    manager.install(&previous);
+    bed.ok(1, &format!("{answer} h1"))?;
+    check_package(manager, over_previous, true, "")?;
     restart(manager, &previous)?;
     check_package(manager, over_previous, true, "")?;
 
@@ -488,6 +495,8 @@ pub(crate) fn no_step_is_skipped(bed: &Bed) -> Outcome {
     restart(manager, ours())?;
     unlock(manager, Some(&key))?;
     has_level(bed, 1, Level::OURS)?;
+    let info = bed.ok(1, "info")?.to_lowercase();
+    equal("unconfirmed proxies", info.contains("unconfirmed"), false)?;
     check_package(manager, (ours(), version), true, "")?;
     check_package(manager, (ours(), "0.8.0"), false, "the way back")?;
     manager.stop();

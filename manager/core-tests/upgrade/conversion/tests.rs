@@ -93,13 +93,19 @@ impl Sim {
 
 #[test]
 fn the_trusted_proxies_of_an_earlier_release_need_a_confirmation() {
-    let mut sim = Sim::new(1);
-    let mut cluster = (**sim.state.cluster().unwrap()).clone();
-    cluster.ingress.trusted_proxies = vec!["192.0.2.0/24".parse().unwrap()];
-    sim.stores(Object::Cluster(Arc::new(cluster)));
-    sim.converts_from(8);
-    let ingress = &sim.state.cluster().unwrap().ingress;
-    assert_eq!(ingress.balancer.unconfirmed_proxies, ingress.trusted_proxies);
+    for (answer, unconfirmed) in [(None, 1), (Some("false"), 1), (Some("true"), 0)] {
+        let mut sim = Sim::new(1);
+        let mut cluster = (**sim.state.cluster().unwrap()).clone();
+        cluster.ingress.trusted_proxies = vec!["192.0.2.0/24".parse().unwrap()];
+        sim.stores(Object::Cluster(Arc::new(cluster)));
+        let mut node = (**sim.state.nodes().next().unwrap()).clone();
+        let label = answer.map(|answer| ("rswarm.proxies-read-http".to_owned(), answer.to_owned()));
+        node.spec.labels.extend(label);
+        sim.stores(Object::Node(Arc::new(node)));
+        sim.converts_from(8);
+        let balancer = &sim.state.cluster().unwrap().ingress.balancer;
+        assert_eq!(balancer.unconfirmed_proxies.len(), unconfirmed, "{answer:?}");
+    }
 }
 
 #[test]

@@ -197,8 +197,7 @@ pub fn update_cluster(
                     .as_ref()
                     .is_some_and(|new| new.proxy_protocol.is_some())
             {
-                let own = &cluster.ingress.balancer;
-                warnings.extend(own.trust_warning(&own.unconfirmed_proxies));
+                warnings.extend(cluster.ingress.balancer.trust_warning());
             }
         }
         let (address, driver) = (

@@ -38,7 +38,7 @@ fn renewals(state: &State, observed: &Observed<'_>, out: &mut Findings) {
 
 fn trusted_proxies(state: &State, out: &mut Findings) {
     let balancer = state.cluster().map(|cluster| &cluster.ingress.balancer);
-    let Some(cause) = balancer.and_then(|own| own.trust_warning(&own.unconfirmed_proxies)) else {
+    let Some(cause) = balancer.and_then(|own| own.trust_warning()) else {
         return;
     };
     for service in state.services().filter(|service| service.spec.has_allow_list()) {

@@ -10,6 +10,7 @@ mod volumes;
 use std::sync::Arc;
 
 use model::object::{Cluster, Object, OpenedPort, UpdateState};
+use model::spec::{BalancerSettings, Labels};
 use model::{Level, Timestamp};
 
 use crate::state::{Scratch, State};
@@ -31,9 +32,15 @@ fn convert(scratch: &mut Scratch, now: Timestamp) {
     let Some(cluster) = scratch.cluster().filter(|own| own.level < Level::OURS).cloned() else {
         return;
     };
-    // Nobody has said whether these proxies read HTTP.
     let mut ingress = cluster.ingress.clone();
-    ingress.balancer.unconfirmed_proxies = ingress.trusted_proxies.clone();
+    let confirms = |labels: &Labels| {
+        labels
+            .get(BalancerSettings::ANSWER_LABEL)
+            .is_some_and(|own| own == "true")
+    };
+    if !scratch.nodes().any(|node| confirms(&node.spec.labels)) {
+        ingress.balancer.unconfirmed_proxies = ingress.trusted_proxies.clone();
+    }
     scratch.put(Object::Cluster(Arc::new(Cluster {
         ingress,
         level: Level::OURS,

@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use model::object::{Node, Object};
+use model::spec::BalancerSettings;
 use model::units::{format_duration, parse_duration};
 use model::{Level, NodeId};
 use proto::control::UnlockKeyRequest;
@@ -79,6 +80,7 @@ pub(super) async fn run(client: &Client, args: &UpgradeArgs) -> Result<(), Fail>
     if let Some(version) = &version {
         check_version(client, version).await.map_err(unchanged)?;
     }
+    check_trusted_proxies(client).await.map_err(unchanged)?;
     let mut chosen = BTreeSet::new();
     for name in &args.nodes {
         chosen.insert(node_id(client, name).await?);
@@ -106,10 +108,6 @@ pub(super) async fn run(client: &Client, args: &UpgradeArgs) -> Result<(), Fail>
         render::line(
             "When all managers run it, the cluster converts its state. From then on, this command puts no earlier release back.",
         );
-    }
-    let about_proxies = about_trusted_proxies(client).await.map_err(unchanged)?;
-    if let Some(warning) = &about_proxies {
-        render::warn(warning);
     }
     if args.dry_run {
         return Ok(());
@@ -143,9 +141,6 @@ pub(super) async fn run(client: &Client, args: &UpgradeArgs) -> Result<(), Fail>
     interrupts
         .allow(conclude(client, chosen.len(), &version, args.timeout))
         .await?;
-    if let Some(warning) = &about_proxies {
-        render::warn(warning);
-    }
     // The upgrade has succeeded, also if the managers do not answer this question.
     if stored == Level::PREVIOUS
         && !client
@@ -159,16 +154,22 @@ pub(super) async fn run(client: &Client, args: &UpgradeArgs) -> Result<(), Fail>
     Ok(())
 }
 
-/// The step that routes with `allow` need after the conversion, which leaves all trusted proxies unconfirmed.
-async fn about_trusted_proxies(client: &Client) -> Result<Option<String>, Fail> {
-    let cluster = client.cluster().await?;
-    let warning = (cluster.ingress.balancer).trust_warning(&cluster.ingress.trusted_proxies);
-    let Some(warning) = warning.filter(|_| cluster.level < Level::OURS) else {
-        return Ok(None);
-    };
-    let services = client.services(&[]).await?;
-    let is_needed = services.iter().any(|(service, ..)| service.spec.has_allow_list());
-    Ok(is_needed.then(|| format!("once the cluster has converted its state, {warning}")))
+/// Refuses an upgrade whose conversion would close the routes with `allow` to the clients of a load balancer unasked.
+/// `packaging/check-upgrade` asks the same before it has unpacked this program.
+async fn check_trusted_proxies(client: &Client) -> Result<(), Fail> {
+    let (cluster, label) = (client.cluster().await?, BalancerSettings::ANSWER_LABEL);
+    if cluster.level >= Level::OURS || cluster.ingress.trusted_proxies.is_empty() {
+        return Ok(());
+    }
+    let nodes = client.nodes(&[]).await?;
+    if (nodes.iter().filter_map(|(node, _)| node.spec.labels.get(label)))
+        .any(|own| own == "true" || own == "false")
+    {
+        return Ok(());
+    }
+    Err(Fail::new(format!(
+        "routes with allow will refuse the clients of the trusted proxies, unless these write X-Forwarded-For themselves. If they do, run `rswarm node update --label-add {label}=true NODE` for any node. Give a balancer that passes TCP --proxy-protocol instead, and the label the value false"
+    )))
 }
 
 /// The services that could fail over until the conversion gave their host paths a home.
