@@ -150,9 +150,11 @@ impl Volumes {
     /// Stores the mounts of the host at the first start of this release, if the node `has_had_tasks`. The previous release remembered
     /// no mounts, and a service that is scaled to 0 has no task that would show its own. Blocks.
     pub(crate) fn note_mounts_at_upgrade(&self, has_had_tasks: bool) {
-        let mounts = has_had_tasks.then(|| fs::read("/proc/self/mounts").unwrap_or_default());
+        let mounts = has_had_tasks.then(|| fs::read("/proc/self/mounts")).transpose();
         let file = self.upgrade_file();
-        if let Err(error) = store_once(&file, &String::from_utf8_lossy(&mounts.unwrap_or_default())) {
+        let store =
+            |text: Option<Vec<u8>>| store_once(&file, &String::from_utf8_lossy(&text.unwrap_or_default()));
+        if let Err(error) = mounts.and_then(store) {
             tracing::warn!(%error, "cannot write {}", file.display());
         }
     }
