@@ -113,7 +113,7 @@ impl IgnoredDockerSettings {
     /// Refuses a port without an address, and names the ways out.
     fn refusal(&self) -> Option<String> {
         self.gaps.first().map(|gap| format!(
-            "{gap}. Give the port one address, as in 127.0.0.1:8080:80, or in 0.0.0.0:8080:80 for all clients. If Docker no longer needs that setting, remove it"
+            "{gap}. Give the port one address, as in 127.0.0.1:8080:80, or in 0.0.0.0:8080:80 for all clients, without a second line for ::. If Docker no longer needs that setting, remove it"
         ))
     }
 

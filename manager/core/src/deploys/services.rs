@@ -20,7 +20,7 @@ use crate::state::migrations::is_repeated_by_rollback;
 pub(crate) const WORK_MAX: Duration = Duration::from_secs(24 * 3600);
 
 const LATE: ServiceResult = ServiceResult::Failed("it has not converged in time");
-/// Visitors may still get in, so the change has no success, unlike one whose new addresses a node lacks.
+/// A node lacks a new guard. The change fails, because visitors may still get in there.
 pub(crate) const UNGUARDED: ServiceResult =
     ServiceResult::Failed("a node has not confirmed its new login or allow list");
 

@@ -34,7 +34,7 @@ fn of_copies(details: &VolumeDetails, now: Timestamp) -> [VolumeMetric; 12] {
     [
         ("used_bytes", "Space that the files of the volume take", (details.used.0 > 0).then(|| number(details.used.0))),
         ("pause_seconds", "Time for which the last snapshot paused the tasks", (!details.pause.is_zero()).then_some(details.pause.as_secs_f64())),
-        ("diverged_copies", "Copies with writes that the volume's node lacks", has_copies.then(|| details.diverged.into())),
+        ("diverged_copies", "Copies that may have writes that the volume's node lacks", has_copies.then(|| details.diverged.into())),
         ("standbys_wanted", "Standbys that the volume should have", standby(stored.protection.copies().into())),
         ("standbys_whole", "Standbys that have a whole copy", standby(whole as u64)),
         ("standbys_late", "Whether a standby is missing, or lacks more than max_loss", standby(stored.is_late.into())),
