@@ -35,6 +35,10 @@ pub fn loses_files(task: &Task, has_failed: bool, need: SpaceNeed) -> bool {
     !(files_are_data(task) || passes_files_on || is_needed)
 }
 
+fn has_same_images(one: &Task, other: &Task) -> bool {
+    (one.spec.containers().map(|own| &own.image)).eq(other.spec.containers().map(|own| &own.image))
+}
+
 /// Among all tasks of a node: the ended ones that have files, and lose them.
 pub fn expendable_tasks<'a>(
     all: impl Iterator<Item = &'a Task>,
@@ -46,13 +50,13 @@ pub fn expendable_tasks<'a>(
     ended.retain(|task| !awaited.contains(&task.id) && has_files(task));
     let attempt = |task: &Task| (task.service, task.slot, task.iteration);
     ended.sort_by_key(|task| (attempt(task), task.meta.created_at));
-    // Files stop being data when their slot has a later task that starts without them.
+    // Files stop being data when their slot has a later task that starts without them. A task with another image may never get it.
     let fresh = live.iter().filter(|task| task.files_from.is_none());
-    let fresh = BTreeMap::from_iter(fresh.map(|task| (attempt(task), task.meta.created_at)));
+    let fresh = BTreeMap::from_iter(fresh.map(|task| (attempt(task), task)));
     let is_replaced = |task: &Task| {
-        fresh
-            .get(&attempt(task))
-            .is_some_and(|at| *at > task.meta.created_at)
+        fresh.get(&attempt(task)).is_some_and(|next| {
+            next.meta.created_at > task.meta.created_at && (next.has_started() || has_same_images(next, task))
+        })
     };
     let mut expendable =
         Vec::from_iter(ended.extract_if(.., |task| need != SpaceNeed::Filling && is_replaced(task)));
@@ -80,7 +84,7 @@ pub fn no_space_error<'a>(task: &Task, mut all: impl Iterator<Item = &'a Task>) 
         None => return text.to_owned(),
     };
     format!(
-        "{text}. To delete what the old container has written outside volumes, run {kill}`rswarm service update --force {}`",
+        "{text}. Only if the old container has filled it, delete what it has written outside volumes: run {kill}`rswarm service update --force {}`",
         task.service_name
     )
 }
@@ -118,6 +122,8 @@ mod tests {
             (9, 4, 0, Failed, Some(100)),
             (10, 5, 0, Shutdown, None),
             (11, 5, 0, Assigned, None),
+            (12, 6, 0, Shutdown, None),
+            (13, 6, 0, Assigned, None),
         ]
         .map(|(id, slot, iteration, state, files_from)| {
             let mut task = Task {
@@ -129,6 +135,9 @@ mod tests {
                 ..Task::default()
             };
             (task.meta.created_at, task.status.state) = (Timestamp(id), state);
+            if id == 13 {
+                std::sync::Arc::make_mut(&mut task.spec).container.image = "not-fetched".into();
+            }
             task
         });
         for (need, wanted) in [

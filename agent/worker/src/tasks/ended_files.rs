@@ -51,6 +51,7 @@ impl TaskContext {
         (0..TRIAL_FILES)
             .map(write)
             .collect::<io::Result<Vec<_>>>()
+            .inspect_err(|error| tracing::warn!(%error, "the disk of this node takes no further container"))
             .is_ok()
     }
 
