@@ -428,6 +428,20 @@ fn preemption_also_frees_ports_and_generic_resources() {
 }
 
 #[test]
+fn preemption_avoids_a_nearly_full_disk() {
+    // The low tasks fill the second node, and then the first one too.
+    for low in [4, 8] {
+        let mut sim = Sim::new(2);
+        let mut short = (**sim.state.node(NodeId(1)).unwrap()).clone();
+        short.description.disk_is_short = true;
+        put(&mut sim, Object::Node(short.into()));
+        sim.create(urgent("low", low, 0, 1));
+        sim.create(urgent("web", 1, 90, 1));
+        assert_eq!(on(&sim, "web"), [2], "{low}");
+    }
+}
+
+#[test]
 fn a_task_that_fits_nowhere_preempts_no_other() {
     let mut sim = Sim::new(2);
     sim.create(urgent("low", 8, 0, 1));

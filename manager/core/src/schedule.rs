@@ -23,7 +23,7 @@ use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use model::object::{Key, Node, SlotKey, Task};
+use model::object::{Activity, Key, Node, SlotKey, Task};
 use model::spec::PlacementStrategy;
 use model::task_state::{DesiredState, TaskState};
 use model::{NodeId, ServiceId, TaskId, Timestamp};
@@ -214,7 +214,15 @@ fn place(
                 };
                 NodeChoice::of(scratch, closed, task, &load)
             });
-            match choice.best() {
+            // Preemption comes before a node with a nearly full disk.
+            let best = choice.best();
+            let has_space = best
+                .and_then(|id| scratch.node(id))
+                .is_some_and(|node| !node.description.disk_is_short);
+            let emptied = (!has_space)
+                .then(|| room.make(scratch, unregistered, task, &mut choice))
+                .flatten();
+            match best.filter(|_| emptied.is_none()) {
                 Some(node) => {
                     load.put(task.slot, node);
                     let granted = generic::grant(scratch, node, task);
@@ -240,12 +248,12 @@ fn place(
                     }
                     room.unplaced.remove(&task.id);
                     if plain {
-                        choice.placed(scratch, closed, node, &load);
+                        let kept = &room.kept;
+                        choice.placed(scratch, ClosedNodes { unregistered, kept }, node, &load);
                     }
                 }
                 None => {
-                    let host = room.make(scratch, unregistered, task, &mut choice);
-                    room.unplaced.insert(task.id, host);
+                    room.unplaced.insert(task.id, emptied);
                 }
             }
             like = plain.then_some(choice);
@@ -265,6 +273,15 @@ fn node_with_files(state: &State, task: &Task) -> Option<NodeId> {
             && !t.has_started()
     });
     node.filter(|_| !task.spec.rules().keeps_files || failed.count() < STARTS_AT_FILES_MAX)
+}
+
+/// Whether a node has rejected a task of this slot for lack of space, and its disk is still nearly full.
+fn lacks_space_for(state: &State, node: NodeId, task: &Task) -> bool {
+    state.node(node).is_some_and(|own| own.description.disk_is_short)
+        && state.tasks_of_slot(task.service, task.slot).any(|old| {
+            (old.node, old.status.state, old.status.activity)
+                == (Some(node), TaskState::Rejected, Activity::Blocked)
+        })
 }
 
 /// Nodes that get no new tasks at the moment.
@@ -467,6 +484,7 @@ impl NodeChoice {
         }
         let preferred = node_with_files(state, &choice.task).or(choice.asked.volumes.preferred);
         let [present, home] = project::preferred_nodes(state, &choice.task, load);
+        let preferred = preferred.filter(|node| !lacks_space_for(state, *node, &choice.task));
         let mut preferred = [preferred, present, home].into_iter().flatten();
         if preferred.any(|node| choice.add(state, closed, node, false, load)) {
             return choice;

@@ -101,6 +101,7 @@ impl Preemptions {
             let class = state.node_load(node.id).class;
             class.is_some_and(|class| classes.contains_key(&class))
                 && !unregistered.contains(&node.id)
+                && !node.description.disk_is_short
                 && asked.allows(state, node, task)
         };
         let offer = |node: &Arc<Node>| Some((node.id, self.offer(state, node, task, asked)?));
