@@ -444,9 +444,19 @@ impl Runtime {
             found.map(|m| (m.ino(), m.mtime(), m.mtime_nsec()))
         };
         let (of, run) = (dir.clone(), Cell::new(record(&dir)));
+        // On a full disk, the shim ends without an exit status. Unknown processes have the ID 0.
+        let is_gone = |known: Arc<RunningProcesses>| {
+            known.shim != 0
+                && !state_dir::alive(known.shim, known.shim_start)
+                && !state_dir::alive(known.pid, known.pid_start)
+        };
+        let runtime = self.clone();
         let ended = move || {
             run.set(run.get().or_else(|| record(&of)));
-            of.join(EXIT).exists() || !of.exists() || record(&of) != run.get()
+            of.join(EXIT).exists()
+                || !of.exists()
+                || record(&of) != run.get()
+                || runtime.processes_in(&of).is_some_and(is_gone)
         };
         logs::read(dir, self.handover(id), query, pattern, ended)
     }

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use libtest_mimic::Failed;
-use runtime::{ContainerState, ExecConfig};
+use runtime::{ContainerState, ExecConfig, LogQuery};
 
 use crate::{Host, Test, contains, equal};
 
@@ -92,6 +92,13 @@ fn unwritten_exit(host: Host) -> Result<(), Failed> {
         fs::remove_file(dir.join("exit.json"))?;
         // A folder in place of the temporary file fails the write, as a full disk does.
         fs::create_dir(dir.join(".exit.json.new"))?;
+        let query = LogQuery {
+            follow: true,
+            ..LogQuery::default()
+        };
+        let mut lines = runtime.logs("a", query);
+        let end = tokio::time::timeout(Duration::from_secs(30), lines.recv()).await?;
+        equal(end.is_none(), true)?;
         let exit = runtime.wait("a").await?;
         equal(dir.join("exit.json").exists(), false)?;
         equal(runtime.state("a"), ContainerState::Exited(exit))
