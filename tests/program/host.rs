@@ -1325,7 +1325,7 @@ fn full_disk(host: &mut Host) -> Result<(), Failed> {
     drop(file);
     let update = host.run(&["service", "update", "--force", "--update-order=stop-first", "old"])?;
     equal(update.status.code(), Some(3))?;
-    contains(&host.types("service ps --no-trunc old")?, "rswarm kill")?;
+    contains(&host.types("service ps --no-trunc old")?, "ps --all --size")?;
     equal(host.pids("old.1")?.len(), 1)?;
     let big = host.file("big", &"x".repeat(1 << 20))?;
     fs::write(host.path("image/big"), fs::read(&big)?)?;

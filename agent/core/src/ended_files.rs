@@ -71,24 +71,6 @@ pub fn expendable_tasks<'a>(
     expendable
 }
 
-/// The error of a task for which its node has no space. `all` has the tasks of that node.
-pub fn no_space_error<'a>(task: &Task, mut all: impl Iterator<Item = &'a Task>) -> String {
-    let text = "the disk of its node is full or read-only: free some space there";
-    let old = all.find(|old| (old.service, old.slot) == (task.service, task.slot) && old.is_running());
-    let kill = match old {
-        Some(old) => format!(
-            "`rswarm kill {:.12}` on that node, and then ",
-            old.id.container_id()
-        ),
-        None if task.files_from.is_some() => String::new(),
-        None => return text.to_owned(),
-    };
-    format!(
-        "{text}. Only if the old container has filled it, delete what it has written outside volumes: run {kill}`rswarm service update --force {}`",
-        task.service_name
-    )
-}
-
 #[cfg(test)]
 mod tests {
     use model::object::SlotKey;

@@ -22,7 +22,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use agent_core::drain::{self, Clients, ConnectionDrain};
-use agent_core::ended_files::{loses_files, no_space_error};
+use agent_core::ended_files::loses_files;
 use agent_core::health::Health;
 use agent_core::hooks::{is_restart_by_policy, needs_post_start, time_before_grace};
 use agent_core::listening::ports_of_service;
@@ -452,10 +452,10 @@ impl Worker {
 
     /// Ends the task before it is prepared, so that an update keeps the old one, and the managers can choose another node.
     fn reject_for_space(&mut self) {
-        let set = self.order.borrow().set.clone();
         self.set_activity(Activity::Blocked, "no space");
         self.local.seen = Seen::Failed {
-            error: no_space_error(&self.task, set.tasks.values().map(|task| &**task)),
+            error: "the disk of its node is full or read-only: free some space there. `rswarm ps --all --size` on that node shows \
+                whether a container has filled it: its files go when you scale its service to 0, or with `compose rm --stop`".into(),
             rejected: true,
         };
     }
