@@ -242,29 +242,34 @@ fn a_task_without_disk_space_uses_up_no_restart_attempt() {
 }
 
 #[test]
-fn a_slot_leaves_its_volume_with_the_scope_node_only_after_a_rejection_for_space() {
-    let (mut sim, first) = cluster(|spec| {
-        spec.task.container.mounts = vec![crate::volumes::tests::volume("cache", Some("node"))];
-    });
-    let home = sim.state.task(first).unwrap().node.unwrap();
-    let put = |sim: &mut Sim, object| {
-        sim.commit(Txn {
-            expect: Vec::new(),
-            actions: vec![Action::Put(object)],
+fn a_rejection_for_space_takes_a_slot_from_a_volume_with_the_scope_node_but_not_from_its_files() {
+    for has_files in [false, true] {
+        let (mut sim, first) = cluster(|spec| {
+            spec.task.container.mounts = vec![crate::volumes::tests::volume("cache", Some("node"))];
+            spec.task.available_at_start = has_files;
         });
-        sim.run(6);
-        (**sim.tasks("web").iter().find(|t| t.is_live()).unwrap()).clone()
-    };
-    let mut short = (**sim.state.node(home).unwrap()).clone();
-    short.description.disk_is_short = true;
-    sim.dead.insert(home);
-    report(&mut sim, first, TaskState::Failed);
-    let mut next = put(&mut sim, Object::Node(short.into()));
-    assert_eq!(next.node, Some(home));
-    (next.status.state, next.status.at) = (TaskState::Rejected, sim.state.time());
-    next.status.activity = Activity::Blocked;
-    let next = put(&mut sim, Object::Task(next.into()));
-    assert!(next.node.is_some_and(|node| node != home), "{next:?}");
+        let home = sim.state.task(first).unwrap().node.unwrap();
+        let put = |sim: &mut Sim, object| {
+            sim.commit(Txn {
+                expect: Vec::new(),
+                actions: vec![Action::Put(object)],
+            });
+            sim.run(60);
+            (**sim.tasks("web").iter().find(|t| t.is_live()).unwrap()).clone()
+        };
+        let mut short = (**sim.state.node(home).unwrap()).clone();
+        short.description.disk_is_short = true;
+        sim.dead.insert(home);
+        report(&mut sim, first, TaskState::Failed);
+        let mut next = put(&mut sim, Object::Node(short.into()));
+        assert_eq!((next.node, next.files_from.is_some()), (Some(home), has_files));
+        for _ in 0..if has_files { 4 } else { 1 } {
+            (next.status.state, next.status.at) = (TaskState::Rejected, sim.state.time());
+            next.status.activity = Activity::Blocked;
+            next = put(&mut sim, Object::Task(next.into()));
+            assert_eq!(next.node.map(|node| node == home), Some(has_files), "{next:?}");
+        }
+    }
 }
 
 #[test]

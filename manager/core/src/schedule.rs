@@ -264,13 +264,14 @@ fn place(
 /// Number of tasks that could not start with the files of their slot, after which the scheduler stops preferring their node.
 const STARTS_AT_FILES_MAX: usize = 3;
 
-/// The node with the files that a task takes over, unless the task cannot start there.
+/// The node with the files that a task takes over, unless the task cannot start there. For free space, it waits with its files.
 fn node_with_files(state: &State, task: &Task) -> Option<NodeId> {
     let node = state.task(task.files_from?)?.node;
     let failed = state.tasks_of_slot(task.service, task.slot).filter(|t| {
         (t.files_from, t.node) == (task.files_from, node)
             && matches!(t.status.state, TaskState::Rejected | TaskState::Failed)
             && !t.has_started()
+            && t.status.activity != Activity::Blocked
     });
     node.filter(|_| !task.spec.rules().keeps_files || failed.count() < STARTS_AT_FILES_MAX)
 }
@@ -482,9 +483,10 @@ impl NodeChoice {
             choice.add(state, closed, own, false, load);
             return choice;
         }
-        let preferred = node_with_files(state, &choice.task).or(choice.asked.volumes.preferred);
+        let with_volume = choice.asked.volumes.preferred;
+        let with_volume = with_volume.filter(|node| !lacks_space_for(state, *node, &choice.task));
+        let preferred = node_with_files(state, &choice.task).or(with_volume);
         let [present, home] = project::preferred_nodes(state, &choice.task, load);
-        let preferred = preferred.filter(|node| !lacks_space_for(state, *node, &choice.task));
         let mut preferred = [preferred, present, home].into_iter().flatten();
         if preferred.any(|node| choice.add(state, closed, node, false, load)) {
             return choice;
