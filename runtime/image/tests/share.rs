@@ -1,5 +1,6 @@
 //! Transfers of images from one store to another, as nodes exchange them.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::io::Read;
 use std::path::Path;
@@ -7,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use image::{ImageStore, Reference, StoreError, UnpackError};
+use image::{ImageStore, PruneRequest, Reference, StoreError, UnpackError};
 use sha2::{Digest, Sha256};
 
 fn store() -> (tempfile::TempDir, ImageStore) {
@@ -361,6 +362,27 @@ fn every_change_of_the_store_is_notified_and_counted() {
     );
     store.remove("b:2", false, &|_| false).expect("removed");
     assert_eq!((told.load(Ordering::SeqCst), store.version()), (4, 4));
+}
+
+#[test]
+fn a_prune_without_filters_deletes_the_parts_of_transfers_unless_one_runs() {
+    let (dir, store) = store();
+    let part = dir.path().join("store/partial/0123");
+    fs::write(&part, b"half").expect("a file");
+    let prune = |until_ms| {
+        let request = PruneRequest {
+            until_ms,
+            ..PruneRequest::default()
+        };
+        let pruned = store.prune(&request, &BTreeSet::new()).expect("it prunes");
+        (pruned.bytes, part.exists())
+    };
+    let (config, _) = saved(&[&tar_of(&[("a", b"new")])], "", "demo/new:1");
+    let pull = store.hold_layers_of(config.as_bytes()).expect("held");
+    assert_eq!(prune(None), (0, true));
+    drop(pull);
+    assert_eq!(prune(Some(1)), (0, true));
+    assert_eq!(prune(None), (4, false));
 }
 
 #[test]

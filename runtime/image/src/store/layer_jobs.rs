@@ -65,6 +65,23 @@ impl ImageStore {
         Ok(job)
     }
 
+    /// Deletes the parts of broken transfers, and returns their size in bytes. They all stay while an operation holds
+    /// layers, because a running pull may continue any of them.
+    pub(crate) fn remove_broken_transfers(&self) -> u64 {
+        // The lock is held so that no pull begins meanwhile.
+        let uses = self.layer_jobs().uses();
+        if !uses.is_empty() {
+            return 0;
+        }
+        let remove = |part: &fs::DirEntry| {
+            let bytes = part.metadata().ok()?.len();
+            fs::remove_file(part.path()).ok().map(|()| bytes)
+        };
+        let parts = files::entries_in(self.root().join("partial"))
+            .inspect_err(|error| tracing::warn!(%error, "a prune cannot list the parts of transfers"));
+        parts.unwrap_or_default().iter().filter_map(remove).sum()
+    }
+
     /// Removes the given layers, except those that an image or a running operation uses. The caller must hold the lock
     /// of the image names, so that no new image uses one of the layers meanwhile. The caller must drop the returned
     /// folder after it has released the lock, because deleting the files takes time.

@@ -111,13 +111,23 @@ impl ImageStore {
     }
 
     /// Removes the unused images that a user selected with `request`. `in_use` has the IDs of the images that are in
-    /// use; they stay.
+    /// use; they stay. A request without filters also deletes the parts of broken transfers.
     ///
     /// # Errors
     /// [`StoreError`] if the store cannot be read or written.
     pub fn prune(&self, request: &PruneRequest, in_use: &BTreeSet<String>) -> Result<Pruned, StoreError> {
         let steps = self.layers_of_steps();
-        self.remove_planned(in_use, &steps, |images, _| plan_prune(request, images))
+        let takes_parts =
+            request.until_ms.is_none() && request.labels.is_empty() && request.without_labels.is_empty();
+        // The parts go first, because the removal of an image needs some space.
+        let parts = if takes_parts {
+            self.remove_broken_transfers()
+        } else {
+            0
+        };
+        let mut pruned = self.remove_planned(in_use, &steps, |images, _| plan_prune(request, images))?;
+        pruned.bytes += parts;
+        Ok(pruned)
     }
 
     /// If the disk is almost full, removes the images that were not used for the longest time. Images with a name stay,
