@@ -123,6 +123,15 @@ pub(crate) fn link(dir: &Path, to: &Path) -> io::Result<()> {
     Ok(())
 }
 
+/// Deletes the files of a log that no longer grows, and returns their size in bytes.
+pub(crate) fn remove(dir: &Path) -> io::Result<u64> {
+    let sizes =
+        Vec::from_iter((0..).map_while(|age| Some((age, fs::metadata(file_of(dir, age)).ok()?.len()))));
+    // The oldest file goes first, so that a failure leaves no gap.
+    let remove = |(age, bytes)| files::unless_missing(fs::remove_file(file_of(dir, age))).map(|_| bytes);
+    sizes.into_iter().rev().map(remove).sum()
+}
+
 /// Writes the output of a container to its log.
 pub(crate) struct LogWriter {
     dir: PathBuf,
@@ -260,6 +269,16 @@ fn now_ns() -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_removal_of_a_log_takes_all_its_files_and_no_other() {
+        let dir = tempfile::tempdir().unwrap();
+        for name in ["log.json", "log.json.1", "exit"] {
+            fs::write(dir.path().join(name), "12345").unwrap();
+        }
+        assert_eq!([(); 2].map(|()| remove(dir.path()).unwrap()), [10, 0]);
+        assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1);
+    }
 
     #[test]
     fn the_search_of_a_block_stops_at_the_record_of_a_matching_line() {

@@ -176,6 +176,18 @@ impl KeptLogs {
         }
     }
 
+    /// Deletes the logs that `goes` selects by the creation time of their container. Returns the size of each in bytes, or its error.
+    pub(crate) fn remove(&self, goes: impl Fn(u64) -> bool) -> Vec<io::Result<u64>> {
+        let remove = |log: &KeptLog| {
+            let bytes = log.measure()?.bytes;
+            fs::remove_dir_all(&log.folder).map(|()| bytes)
+        };
+        match self.list() {
+            Ok(logs) => Vec::from_iter(logs.iter().filter(|log| goes(log.created_ms)).map(remove)),
+            Err(error) => vec![Err(error)],
+        }
+    }
+
     /// Deletes the logs above the bounds, and at least `lacking` bytes. A folder that fails holds up no other.
     pub(crate) fn prune(&self, lacking: u64) -> io::Result<()> {
         let logs = self.list()?;
@@ -209,7 +221,7 @@ mod tests {
     #[test]
     fn logs_belong_to_the_id_of_a_service_and_give_way_to_a_short_disk() {
         let root = tempfile::tempdir().unwrap();
-        for (service, task) in [(1, 1), (2, 2), (2, 3)] {
+        for (service, task) in [(1, 1), (2, 2), (2, 3), (2, 4)] {
             let folder = root
                 .path()
                 .join(format!("{}.{task}.my.web.1.{}", ServiceId(service), TaskId(task)));
@@ -219,6 +231,8 @@ mod tests {
         let logs = KeptLogs::new(root.path().to_owned(), LogSettings::default());
         let of = |service| logs.of_service(ServiceId(service)).unwrap();
         assert_eq!(of(1)[0].name, "my.web.1");
+        let pruned = logs.remove(|created_ms| created_ms == 4);
+        assert_eq!(Vec::from_iter(pruned.into_iter().map(Result::unwrap)), [10]);
         for (lacking, left) in [(0, vec![3, 2]), (1, vec![3]), (u64::MAX, vec![])] {
             logs.prune(lacking).unwrap();
             assert_eq!(Vec::from_iter(of(2).iter().map(|log| log.task.0)), left);

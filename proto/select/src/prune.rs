@@ -90,6 +90,11 @@ impl PruneRule {
             && self.allows(&container.labels, container.created_at_ms)
     }
 
+    /// Whether the log of a removed container goes. Its labels are unknown, so each filter for labels spares it.
+    pub fn removes_kept_log(&self, created_at_ms: u64) -> bool {
+        self.without_labels.is_empty() && self.allows(&BTreeMap::new(), created_at_ms)
+    }
+
     /// Whether a volume goes. Other hosts may use what a plugin provides.
     pub fn removes_volume(&self, volume: &Volume) -> bool {
         is_dangling(volume)
@@ -156,6 +161,13 @@ mod tests {
                 "{text}"
             );
         }
+    }
+
+    #[test]
+    fn each_filter_for_labels_spares_a_kept_log() {
+        let filters = ["", "until=501", "until=500", "label=tier", "label!=keep"];
+        let goes = filters.map(|text| rule(Containers, text).removes_kept_log(500));
+        assert_eq!(goes, [true, true, false, false, false]);
     }
 
     #[test]

@@ -435,6 +435,14 @@ impl Runtime {
         logs::link(&self.dir(id), folder)
     }
 
+    /// Deletes the log of an ended container, and returns its size in bytes.
+    ///
+    /// # Errors
+    /// The error of a file that cannot be deleted.
+    pub fn remove_log(&self, id: &str) -> io::Result<u64> {
+        logs::remove(&self.dir(id))
+    }
+
     /// Reads the lines of a container that match `pattern`. The tail of the query counts only these.
     pub fn search_logs(&self, id: &str, query: LogQuery, pattern: Option<LogPattern>) -> LogLines {
         let dir = self.dir(id);

@@ -147,24 +147,43 @@ impl Prune {
         Ok(())
     }
 
-    /// The cluster removes the containers of its tasks, which have their logs. So only their files go.
+    /// The cluster removes the containers of its tasks. So only their files and logs go.
     async fn files_of_tasks(&mut self) -> Result<(), Status> {
         if self.request.dry_run || !self.request.only.is_empty() {
             return Ok(());
         }
         let (host, rule) = (self.host.clone(), self.rule.clone());
         let freed = blocking(move || {
-            let mut freed = 0;
-            for id in host.containers.tasks.expendable_containers(SpaceNeed::Prune) {
-                let listed = (host.runtime.inspect(&id)).map(|info| host.containers.summary_of_task(info));
-                if listed.is_some_and(|own| rule.allows(&own.labels, own.created_at_ms)) {
-                    freed += Runtime::used_below(&host.runtime.changes(&id)).0;
-                    host.runtime.trim(&id);
-                }
+            let tasks = &host.containers.tasks;
+            let is_selected = |id: &&String| {
+                let listed = (host.runtime.inspect(id)).map(|info| host.containers.summary_of_task(info));
+                listed.is_some_and(|own| rule.allows(&own.labels, own.created_at_ms))
+            };
+            let mut freed = host
+                .kept_logs
+                .remove(|created_ms| rule.removes_kept_log(created_ms));
+            for id in tasks.ended_containers().iter().filter(is_selected) {
+                freed.push(host.runtime.remove_log(id));
+            }
+            for id in tasks
+                .expendable_containers(SpaceNeed::Prune)
+                .iter()
+                .filter(is_selected)
+            {
+                freed.push(Ok(Runtime::used_below(&host.runtime.changes(id)).0));
+                host.runtime.trim(id);
             }
             freed
         });
-        self.reply.reclaimed_bytes += freed.await.map_err(Status::internal)?;
+        for outcome in freed.await.map_err(Status::internal)? {
+            match files::unless_missing(outcome) {
+                Ok(bytes) => self.reply.reclaimed_bytes += bytes.unwrap_or(0),
+                Err(error) => {
+                    let warning = format!("cannot delete the log of an ended task: {error}");
+                    self.reply.warnings.push(warning);
+                }
+            }
+        }
         Ok(())
     }
 

@@ -64,6 +64,17 @@ impl TaskContext {
         disk.is_filling().then_some(SpaceNeed::Filling)
     }
 
+    /// The ended containers of all ended tasks. This blocks.
+    pub(crate) fn ended_containers(&self) -> Vec<String> {
+        let Some(assigned) = self.cache.current() else {
+            return Vec::new();
+        };
+        let ended = assigned.tasks.values().filter(|task| !task.is_live());
+        let ids = ended.flat_map(|task| task.runtime_ids());
+        ids.filter(|id| matches!(self.runtime.state(id), ContainerState::Exited(_)))
+            .collect()
+    }
+
     /// The ended containers of tasks whose files may go. This blocks.
     pub(crate) fn expendable_containers(&self, need: SpaceNeed) -> Vec<String> {
         let Some(assigned) = self.cache.current() else {

@@ -73,7 +73,9 @@ async fn call(client: &Client, request: PruneRequest) -> Result<PruneReply, Fail
 }
 
 #[derive(clap::Args)]
-#[command(after_help = "Containers of services stay: the managers remove them.")]
+#[command(
+    after_help = "Ended tasks lose their logs and files. Their containers stay until the managers remove them."
+)]
 pub(crate) struct ContainerArgs {
     #[command(flatten)]
     how: PruneFlags,
@@ -81,8 +83,12 @@ pub(crate) struct ContainerArgs {
 
 pub(crate) async fn containers(client: &Client, ContainerArgs { how }: ContainerArgs) -> Result<u8, Fail> {
     let request = how.request(&[Prunable::Containers])?;
-    how.run(client, request, "This will remove all stopped containers.")
-        .await
+    how.run(
+        client,
+        request,
+        "This will remove all stopped containers, and the logs of ended tasks.",
+    )
+    .await
 }
 
 #[derive(clap::Args)]
@@ -174,7 +180,7 @@ impl SystemArgs {
     /// Returns the question to the user, which lists what is removed.
     fn question(&self) -> String {
         let mut items = vec![
-            "all stopped containers",
+            "all stopped containers, and the logs of ended tasks",
             "all networks not used by at least one container or service",
         ];
         if self.volumes {
