@@ -145,8 +145,9 @@ fn unmatched_part(rule: &RuleMatches, sees_all: bool) -> Option<String> {
     if docker_source(rule).is_some() && (!rule.inputs.is_empty() || rule.verdict == Verdict::Refuse) {
         return None;
     }
+    // A packet that leaves by any other link is on its way to no container.
     let names_docker = bridge_among(&rule.outputs).is_some()
-        || rule.destination.is_some_and(|network| is_of_docker(&network));
+        || rule.outputs.is_empty() && rule.destination.is_some_and(|network| is_of_docker(&network));
     // Behind a limit on the source, an address without a link is more likely that of a container than of another machine.
     let is_about_clients =
         rule.outputs.is_empty() && rule.source.is_none() && rule.selects_by(&[Criterion::Source]);
@@ -320,6 +321,7 @@ mod tests {
             ("", "", "192.168.0.0/16", false),
             ("", "", "fd00::/8", false),
             ("", "eth0", "192.0.2.1/32", false),
+            ("", "eth0", "172.16.0.0/12", false),
             ("wg0", "eth1", "10.5.0.0/24", false),
         ] {
             let rule = RuleMatches {
