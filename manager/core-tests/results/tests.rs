@@ -14,7 +14,7 @@ use model::access::{Rights, Role};
 use model::object::{DeployRecord, DeployResult, NodeState};
 use model::spec::{
     Concurrency, Dependency, DependencyCondition, FailureAction, PublishMode, RestartCondition, Route,
-    RouteAuth, Schedule, ServiceMode, ServiceSpec, StackSpec,
+    RouteAuth, Schedule, SecretSpec, ServiceMode, ServiceSpec, StackSpec,
 };
 
 use crate::orchestrate::tests::{Sim, port, spec};
@@ -81,11 +81,16 @@ fn scale(sim: &mut Sim, name: &str, replicas: u32) -> AwaitedChange {
 }
 
 fn deploy(sim: &mut Sim, services: Vec<ServiceSpec>) -> AwaitedChange {
+    deploy_with_secrets(sim, services, Vec::new())
+}
+
+fn deploy_with_secrets(sim: &mut Sim, services: Vec<ServiceSpec>, secrets: Vec<SecretSpec>) -> AwaitedChange {
     second(sim);
     let names = Vec::from_iter(services.iter().map(|own| own.name.clone()));
     let stack = StackSpec {
         namespace: "shop".into(),
         services,
+        secrets,
         ..StackSpec::default()
     };
     let admitted = admit::deploy_stack(&sim.state, stack, false, sim.now, &mut sim.ids).unwrap();
@@ -763,6 +768,32 @@ fn a_new_guard_has_no_success_while_a_proxy_lacks_it() {
         let change = deploy(&mut sim, vec![new]);
         assert_eq!(wait(&mut sim, &change, 5).outcome, Succeeded);
     }
+}
+
+#[test]
+fn other_users_of_a_login_have_no_success_while_a_proxy_lacks_them() {
+    let mut web = site("web", "a.test", "");
+    web.routes[0].auth = Some(RouteAuth::Basic {
+        secret: "shop_users".into(),
+    });
+    let deploy = |sim: &mut Sim, user: &str| {
+        let users = SecretSpec {
+            name: "shop_users".into(),
+            labels: [(model::spec::STACK_LABEL.into(), "shop".into())].into(),
+            data: format!("{user}:{{SHA}}W6ph5Mm5Pz8GgiULbPgzG37mj9g=\n").into_bytes(),
+            ..SecretSpec::default()
+        };
+        deploy_with_secrets(sim, vec![web.clone()], vec![users])
+    };
+    let mut sim = Sim::new(2);
+    let first = deploy(&mut sim, "ann");
+    assert_eq!(wait(&mut sim, &first, 30).outcome, Succeeded);
+    sim.confirmations = Some(Confirmations::default());
+    let change = deploy(&mut sim, "bob");
+    confirm(&mut sim, 1);
+    assert_eq!(wait(&mut sim, &change, 10).outcome, Running);
+    confirm(&mut sim, 2);
+    assert_eq!(wait(&mut sim, &change, 10).outcome, Succeeded);
 }
 
 #[test]

@@ -34,6 +34,11 @@ impl ServiceSpec {
         self.routes.iter().filter_map(|route| route.auth.as_ref()?.name())
     }
 
+    /// The names of the secrets with the users of its basic logins, in routes and in [`ServiceSpec::logins`].
+    pub fn secrets_with_users(&self) -> impl Iterator<Item = &str> {
+        (self.routes.iter().filter_map(|route| route.users_secret())).chain(self.secrets_of_logins())
+    }
+
     /// The names of the secrets of [`ServiceSpec::logins`].
     pub fn secrets_of_logins(&self) -> impl Iterator<Item = &str> {
         self.logins.values().filter_map(RouteAuth::secret)

@@ -14,7 +14,7 @@ use super::apply::naming_oldest_revision;
 use super::budget::Budget;
 use super::occasion::Occasion;
 use super::stack_history;
-use super::{guard_waits, image_choices, login_moves, moved_routes};
+use super::{guard_waits, image_choices, login_moves, moved_routes, stack_of_service};
 use crate::txn::{Action, Change, Txn};
 
 /// A copy of the state for one decision, which records the changed objects.
@@ -197,9 +197,24 @@ impl Scratch {
 
     /// Lets each service to which the decision has given a new login or `allow` wait for the proxies.
     fn record_new_guards(&mut self) {
-        for id in Vec::from_iter(self.touched_services()) {
+        let mut ids = BTreeSet::from_iter(self.touched_services());
+        // A decision may write only the services of the secret's own stack.
+        let replaced = self.touched.values().filter_map(|touched| touched.was.as_ref());
+        let stacks = BTreeSet::from_iter(
+            replaced
+                .filter(|own| matches!(own, Object::Secret(_)))
+                .map(Object::stack),
+        );
+        if !stacks.is_empty() {
+            let users = self
+                .now
+                .services()
+                .filter(|service| stacks.contains(&stack_of_service(service)));
+            ids.extend(users.map(|service| service.id));
+        }
+        for id in ids {
             if let Some(service) = self.now.service(id)
-                && let Some(wait) = guard_waits::begun(&self.origin, service)
+                && let Some(wait) = guard_waits::begun(&self.origin, &self.now, service)
             {
                 self.edit_service(id, |s| s.guard_wait = Some(wait));
             }

@@ -229,7 +229,9 @@ fn update_users(
         }
         let kept = reason_to_keep(state, user, old.stack());
         if !references_of_service(&user.spec).any(|key| outdated.contains(&key)) {
-            if kept.is_none() && references_of_service(&user.spec).any(|key| key == new) {
+            let has_login =
+                request.kind == Kind::Secret && user.spec.secrets_with_users().any(|own| own == file);
+            if kept.is_none() && (has_login || references_of_service(&user.spec).any(|key| key == new)) {
                 unchanged.push(user.id);
             }
             continue;
