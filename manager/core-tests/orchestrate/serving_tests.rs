@@ -408,6 +408,27 @@ fn report(sim: &mut Sim, image: &str, change: impl Fn(&mut TaskStatus)) {
 }
 
 #[test]
+fn a_resumed_update_does_not_end_between_two_tries_of_its_task() {
+    let mut web = spec("a", 1);
+    web.update.order = UpdateOrder::StopFirst;
+    let mut sim = with(1, web);
+    sim.update(image("slow"));
+    sim.run(3);
+    report(&mut sim, "slow", |status| status.activity = Activity::Hook);
+    report(&mut sim, "a", |status| status.state = TaskState::Failed);
+    sim.run(3);
+    report(&mut sim, "slow", |status| status.state = TaskState::Rejected);
+    sim.settle();
+    sim.now = sim.now + Duration::from_millis(100);
+    assert!(!sim.tasks("web").iter().any(|task| task.is_live()));
+    let state = |sim: &Sim| sim.web().update.as_ref().map(|update| update.state);
+    assert_eq!(state(&sim), Some(UpdateState::Paused));
+    steer(&mut sim, Steer::Resume);
+    sim.run(20);
+    assert_eq!(state(&sim), Some(UpdateState::Updating));
+}
+
+#[test]
 fn a_slot_restarts_its_old_spec_until_a_successor_has_its_image() {
     use Activity::{Fetching, Hook};
     for (name, next, activity, crashes, want) in [

@@ -18,7 +18,7 @@ use super::kept_files::unreplaced;
 use super::node::{self, waits_for_daemon};
 use super::node_wait::NodeWait;
 use super::pace::{SlotProgress, pace};
-use super::restart::{PREPARE_PAUSE, ended_by_itself, wait_after};
+use super::restart::{PREPARE_PAUSE, Restart, ended_by_itself, restart_after, wait_after};
 use super::revision::{needs_user, resumed, roll_back};
 use super::rollout_config::config_of;
 use super::rollout_failures::{
@@ -556,6 +556,14 @@ fn progress_of(
             _ if old => SlotProgress::Old,
             // A drain has taken the new task away, and its successor needs the watch.
             Some(last) if of_rollout(service, last) && !ended_by_itself(last) => SlotProgress::Changing,
+            // So does the next try of a task that could not start.
+            Some(last)
+                if of_rollout(service, last)
+                    && !last.has_started()
+                    && restart_after(service, tasks) != Restart::Never =>
+            {
+                SlotProgress::Changing
+            }
             Some(last) if service.is_current(last) => SlotProgress::Empty,
             Some(last) if ended_by_itself(last) => SlotProgress::Old,
             Some(_) => SlotProgress::Vacant,
