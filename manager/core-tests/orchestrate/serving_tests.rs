@@ -408,6 +408,21 @@ fn report(sim: &mut Sim, image: &str, change: impl Fn(&mut TaskStatus)) {
 }
 
 #[test]
+fn a_repeated_update_tries_a_failed_rollout_again() {
+    let mut sim = with(1, spec("a", 1));
+    let state = |sim: &Sim| sim.web().update.as_ref().map(|update| update.state);
+    for _ in 0..2 {
+        sim.update(image("missing"));
+        assert_eq!(state(&sim), Some(UpdateState::Updating));
+        sim.run(30);
+        assert_eq!(
+            (state(&sim), sim.images()),
+            (Some(UpdateState::Paused), vec!["a"])
+        );
+    }
+}
+
+#[test]
 fn a_resumed_update_does_not_end_between_two_tries_of_its_task() {
     let mut web = spec("a", 1);
     web.update.order = UpdateOrder::StopFirst;

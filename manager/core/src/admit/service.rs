@@ -18,7 +18,7 @@ use std::sync::Arc;
 
 use model::compose_names::{CONTAINER_NAME_LABEL, name_labels};
 use model::ids::IdSource;
-use model::object::{Endpoint, Key, Meta, NodeState, Object, Service};
+use model::object::{Endpoint, Key, Meta, NodeState, Object, Service, Task};
 use model::spec::{
     FailureAction, FoundPaths, Mount, MountKind, OnDisconnect, PortSpec, PublishMode, REPLICAS_MAX, Route,
     ServiceMode, ServiceSpec, UpdateOrder, is_local_driver, volume_mount,
@@ -34,7 +34,9 @@ use crate::admit::{network, owner, route, validate};
 use crate::allocate;
 use crate::decision::{Admitted, Refusal, RefusalKind};
 use crate::network::routes::authorities;
-use crate::orchestrate::{holds_slot, only_restarts, revision, route_ports, stop_exited_rivals};
+use crate::orchestrate::{
+    holds_slot, is_paused_by_failure, only_restarts, revision, route_ports, stop_exited_rivals,
+};
 use crate::stacks::way_back::common_place;
 use crate::state::volumes::{host_name, node_argument};
 use crate::state::{Kind, Scratch, State};
@@ -314,6 +316,11 @@ pub fn update_service_with(
     if is_same && service.repeated_version != version {
         scratch.edit_service(id, |s| s.repeated_version = version);
     }
+    // A resumed rollout would pass over a slot that has ended for good, and take down the next one.
+    let is_filled = |task: &Arc<Task>| state.tasks_of_slot(id, task.slot).any(|own| own.is_live());
+    if is_same && state.tasks_of_service(id).all(is_filled) {
+        resume_after_failure(&mut scratch, service, now, &mut warnings);
+    }
     paths::settle_one(state, &mut scratch, found, id, &mut warnings)?;
     placement::check(state, &scratch, &[id])?;
     dependencies::check(state, &scratch, [id])?;
@@ -324,6 +331,24 @@ pub fn update_service_with(
     manual_guards::check_labels(state, &scratch, id)?;
     let admitted = Admitted::new(scratch, vec![Key::Service(id)]);
     Ok(Admitted { warnings, ..admitted })
+}
+
+/// Lets a repeated command try the rollout again that a failure has paused.
+pub(super) fn resume_after_failure(
+    scratch: &mut Scratch,
+    found: &Service,
+    now: Timestamp,
+    warnings: &mut Vec<String>,
+) {
+    if is_paused_by_failure(found) {
+        scratch.edit_service(found.id, |s| {
+            s.update = s.update.as_ref().map(|paused| revision::resumed(paused, now))
+        });
+        warnings.push(format!(
+            "the rollout of service {} has failed earlier, so it is tried again",
+            found.spec.name
+        ));
+    }
 }
 
 /// Whether an update changes only the networks of the containers of a Compose service. As in Docker, these keep running,

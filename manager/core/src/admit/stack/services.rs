@@ -15,7 +15,6 @@ use crate::admit::service::switch;
 use crate::admit::{owner, service};
 use crate::decision::Refusal;
 use crate::network::routes::authorities;
-use crate::orchestrate::{is_paused_by_failure, revision};
 use crate::state::migrations::running_attempts;
 use crate::state::{Kind, references_of_service};
 use crate::txn::StackVerdict;
@@ -68,7 +67,7 @@ fn run_again(change: &mut StackUpdate<'_>, failed: &Service, now: Timestamp) -> 
     let (state, id) = (change.state, failed.id);
     let live = Vec::from_iter(state.tasks_of_service(id).filter(|t| t.is_live()));
     if !failed.is_stopped && live.iter().any(|t| failed.is_current(t)) {
-        resume_after_failure(change, failed, now);
+        service::resume_after_failure(&mut change.scratch, failed, now, &mut change.warnings);
         return switch::start(&mut change.scratch, id, now);
     }
     switch::force_update(&mut change.scratch, failed, now)?;
@@ -78,18 +77,6 @@ fn run_again(change: &mut StackUpdate<'_>, failed: &Service, now: Timestamp) -> 
             .edit_service(id, |s| s.restart_version = Some(s.spec_version));
     }
     Ok(())
-}
-
-fn resume_after_failure(change: &mut StackUpdate<'_>, found: &Service, now: Timestamp) {
-    if is_paused_by_failure(found) {
-        change.scratch.edit_service(found.id, |s| {
-            s.update = s.update.as_ref().map(|paused| revision::resumed(paused, now))
-        });
-        change.warnings.push(format!(
-            "the rollout of service {} has failed earlier, so it is tried again",
-            found.spec.name
-        ));
-    }
 }
 
 /// Starts or stops the services of the stack as the request says, after they have got their specs.
@@ -120,7 +107,7 @@ pub(super) fn start_services(
     let started = Vec::from_iter(change.scratch.services().filter(is_started).cloned());
     for found in &started {
         let (id, name) = (found.id, &found.spec.name);
-        resume_after_failure(change, found, now);
+        service::resume_after_failure(&mut change.scratch, found, now, &mut change.warnings);
         let ended = switch::start_companion(&mut change.scratch, found, &starts.started, now)?;
         change.warnings.extend(ended);
         switch::start(&mut change.scratch, id, now)?;
