@@ -428,16 +428,15 @@ fn preemption_also_frees_ports_and_generic_resources() {
 }
 
 #[test]
-fn preemption_avoids_a_nearly_full_disk() {
-    // The low tasks fill the second node, and then the first one too.
-    for low in [4, 8] {
-        let mut sim = Sim::new(2);
+fn a_nearly_full_disk_is_the_last_choice_of_preemption() {
+    for nodes in [1, 2_u32] {
+        let mut sim = Sim::new(nodes.into());
         let mut short = (**sim.state.node(NodeId(1)).unwrap()).clone();
         short.description.disk_is_short = true;
         put(&mut sim, Object::Node(short.into()));
-        sim.create(urgent("low", low, 0, 1));
+        sim.create(urgent("low", 4 * nodes, 0, 1));
         sim.create(urgent("web", 1, 90, 1));
-        assert_eq!(on(&sim, "web"), [2], "{low}");
+        assert_eq!(on(&sim, "web"), [u128::from(nodes)]);
     }
 }
 

@@ -214,15 +214,7 @@ fn place(
                 };
                 NodeChoice::of(scratch, closed, task, &load)
             });
-            // Preemption comes before a node with a nearly full disk.
-            let best = choice.best();
-            let has_space = best
-                .and_then(|id| scratch.node(id))
-                .is_some_and(|node| !node.description.disk_is_short);
-            let emptied = (!has_space)
-                .then(|| room.make(scratch, unregistered, task, &mut choice))
-                .flatten();
-            match best.filter(|_| emptied.is_none()) {
+            match choice.best() {
                 Some(node) => {
                     load.put(task.slot, node);
                     let granted = generic::grant(scratch, node, task);
@@ -248,12 +240,12 @@ fn place(
                     }
                     room.unplaced.remove(&task.id);
                     if plain {
-                        let kept = &room.kept;
-                        choice.placed(scratch, ClosedNodes { unregistered, kept }, node, &load);
+                        choice.placed(scratch, closed, node, &load);
                     }
                 }
                 None => {
-                    room.unplaced.insert(task.id, emptied);
+                    let host = room.make(scratch, unregistered, task, &mut choice);
+                    room.unplaced.insert(task.id, host);
                 }
             }
             like = plain.then_some(choice);

@@ -46,7 +46,7 @@ impl Preemptions {
     /// Stops tasks of lower priority to make room for a task without a node. Returns the host name of the node; `None`
     /// if no room can be made.
     ///
-    /// A node where tasks are already stopping for this task comes first. Otherwise, the tasks of the lowest priority
+    /// A node where tasks are already stopping for this task comes first, and one with a nearly full disk last. Otherwise, the tasks of the lowest priority
     /// stop, and as few as possible. The result is stored in `choice`, so that equal tasks can use it.
     pub(super) fn make(
         &mut self,
@@ -64,7 +64,16 @@ impl Preemptions {
         let (reason, slot) = (reason(task), (task.service, task.slot));
         let (node, best) = offers.iter().min_by_key(|(node, o)| {
             let highest = o.victims.iter().map(|t| t.spec.priority).max();
-            (!o.leaving.contains(&slot), highest, o.victims.len(), **node)
+            let is_short = scratch
+                .node(**node)
+                .is_some_and(|own| own.description.disk_is_short);
+            (
+                !o.leaving.contains(&slot),
+                is_short,
+                highest,
+                o.victims.len(),
+                **node,
+            )
         })?;
         let (node, host) = (*node, best.host.clone());
         for victim in &best.victims {
@@ -101,7 +110,6 @@ impl Preemptions {
             let class = state.node_load(node.id).class;
             class.is_some_and(|class| classes.contains_key(&class))
                 && !unregistered.contains(&node.id)
-                && !node.description.disk_is_short
                 && asked.allows(state, node, task)
         };
         let offer = |node: &Arc<Node>| Some((node.id, self.offer(state, node, task, asked)?));
