@@ -255,11 +255,15 @@ impl Views {
         let known = self.known.get(&service.id);
         // The secrets of routes are never old, so the routes that name them must not be. A route that moves must not appear twice.
         let had_routes = known.is_some_and(|(.., view)| !view.access.routes.is_empty());
-        // A new task must not begin with the port check of an earlier spec.
+        // A new task must not begin with the port check of an earlier spec, or without the stacks that it reaches.
         let had_check = known.is_some_and(|(.., view)| view.access.port_check.is_some());
         let may_be_old = |index: u64| {
             service.meta.version <= index
-                || !(had_routes || had_check || service.spec.has_routes() || service.named_copies.is_some())
+                || !(had_routes
+                    || had_check
+                    || service.spec.has_routes()
+                    || service.named_copies.is_some()
+                    || !service.spec.discovery.reach.is_empty())
         };
         if let Some((at, index, view)) = known
             && (*index >= view_changed(state, service) || (now.since(*at) < age && may_be_old(*index)))
