@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::{FutureExt, Stream, StreamExt};
+use manager_core::nodes::failover::HEARTBEAT;
 use model::NodeId;
 use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
@@ -27,6 +28,8 @@ use crate::raft::storage::snapshot::{Snapshot, SnapshotFile};
 use crate::raft::types::{TypeConfig, Vote};
 use crate::raft::vote_guard::VoteGuard;
 
+/// Maximum number of sends of one heartbeat. They last longer than a follower waits for its leader.
+const HEARTBEAT_SENDS_MAX: u32 = 12;
 /// Time limit for another manager to acknowledge a log entry; its disk may be slow. The time to transfer the entry is
 /// added, see [`SLOWEST_LINE`].
 const ANSWER_LIMIT: Duration = Duration::from_secs(10);
@@ -95,9 +98,29 @@ impl RaftPeer {
         Ok(wire::ballot_out(&self.target, rpc))
     }
 
-    fn heartbeat_client(&self) -> Result<RaftClient<Channel>, RPCError<TypeConfig>> {
+    /// Sends a heartbeat, and repeats it on the next connection at each interval until one has an answer. openraft sends no further
+    /// heartbeat meanwhile, so a lost packet would else leave the follower without any.
+    async fn heartbeat(
+        &self,
+        message: w::AppendRequest,
+    ) -> Result<Option<StreamReply>, RPCError<TypeConfig>> {
         let (node, address) = self.node_and_address().map_err(RPCError::Unreachable)?;
-        Ok(self.connections.heartbeat_client(node, &address))
+        let (address, message, pending) = (&address, &message, &PendingReplies::default());
+        pending.add(0);
+        let send = |number: u32| async move {
+            if number > 0 {
+                tokio::time::sleep(HEARTBEAT * number).await;
+            }
+            let mut client = self.connections.heartbeat_client(node, address);
+            let replies = pending
+                .in_time(client.append(futures::stream::iter([message.clone()])))
+                .await;
+            let replies = replies.ok_or_else(|| late("a heartbeat"))?;
+            let mut replies = replies.map_err(|status| failed(&status))?.into_inner();
+            next_reply(&mut replies, pending).await.transpose()
+        };
+        let all = (0..HEARTBEAT_SENDS_MAX).map(|number| Box::pin(send(number)));
+        futures::future::select_all(all).await.0
     }
 }
 
@@ -161,7 +184,10 @@ impl RaftNetworkV2<TypeConfig> for RaftPeer {
             let first = input.next().await;
             let empty = first.as_ref().is_none_or(|rpc| rpc.entries.is_empty());
             let second = if empty { input.next().now_or_never() } else { None };
-            let heartbeat = matches!(second, Some(None));
+            if let (Some(rpc), Some(None)) = (&first, &second) {
+                let reply = self.heartbeat(wire::append_out(&target, rpc.clone())).await?;
+                return Ok(Box::pin(futures::stream::iter(reply.map(Ok))) as BoxStream<'s, _>);
+            }
             let input = futures::stream::iter(first.into_iter().chain(second.flatten())).chain(input);
             let sent = pending.clone();
             let messages = input.map(move |rpc| {
@@ -169,11 +195,7 @@ impl RaftNetworkV2<TypeConfig> for RaftPeer {
                 sent.add(message.entries.iter().map(Vec::len).sum());
                 message
             });
-            let mut client = if heartbeat {
-                self.heartbeat_client()?
-            } else {
-                self.client()?
-            };
+            let mut client = self.client()?;
             // The response begins when the first message has arrived.
             let replies = match pending.in_time(client.append(messages)).await {
                 Some(replies) => replies.map_err(|status| failed(&status))?.into_inner(),
