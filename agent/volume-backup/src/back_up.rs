@@ -128,8 +128,6 @@ fn store(
     let mut options = BackupOptions::default();
     options.parent_opts.parents = Vec::from_iter(parent.map(|parent| parent.restic_id.clone()));
     options.parent_opts.force = options.parent_opts.parents.is_empty();
-    // rustic 0.13 compares inodes only with this flag. Without them, two files with equal times could pass for each other.
-    options.parent_opts.ignore_inode = true;
 
     let rustic = repository.rustic(true)?;
     check_packs(repository, &rustic)?;

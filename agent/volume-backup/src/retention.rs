@@ -74,7 +74,7 @@ pub(crate) fn thin_out(repository: &OpenRepository, rules: &Retention) -> Result
     let removed = activity.judge(rustic.delete_snapshots(&ids));
     removed.map_err(|why| format!("{why}. If this place must not remove files, leave out backup.keep"))?;
     let options = PruneOptions::default()
-        .keep_delete(Span::new().hours(MARKED_HOURS))
+        .keep_marked(Span::new().hours(MARKED_HOURS))
         .max_unused(LimitOption::Percentage(UNUSED_PERCENT))
         .max_repack(LimitOption::Unlimited);
     let plan = activity.judge(rustic.prune_plan(&options))?;

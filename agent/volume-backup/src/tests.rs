@@ -271,6 +271,33 @@ fn a_restore_has_every_property_and_each_change() {
 }
 
 #[test]
+fn two_files_with_equal_times_and_sizes_do_not_pass_for_each_other() {
+    let bench = Bench::new();
+    let folders = ["data/old", "data/new"].map(|name| bench.path(name));
+    // Files get equal times if they are written within one tick of the kernel's clock.
+    let are_twins = |_| {
+        for (folder, text) in folders.iter().zip(["old", "new"]) {
+            fs::create_dir_all(folder).unwrap();
+            let _ = fs::remove_file(folder.join("file"));
+            fs::write(folder.join("file"), text).unwrap();
+        }
+        let [old, new] = folders.each_ref().map(|folder| {
+            let file = fs::metadata(folder.join("file")).unwrap();
+            (file.ctime(), file.ctime_nsec(), file.modified().unwrap())
+        });
+        old == new
+    };
+    assert!((0..1000).any(are_twins));
+    let repository = bench.open();
+    back_up::back_up(&repository, &bench.new_backup("one", 1)).unwrap();
+    fs::remove_dir_all(&folders[0]).unwrap();
+    fs::rename(&folders[1], &folders[0]).unwrap();
+    back_up::back_up(&repository, &bench.new_backup("two", 2)).unwrap();
+    restore::restore(&repository, "two", &bench.path("out")).unwrap();
+    bench.assert_restored("out");
+}
+
+#[test]
 fn only_a_place_that_is_surely_empty_gets_a_repository() {
     let mut bench = Bench::new();
     let back_up = |bench: &Bench| bench.ask(RepositoryOperation::BackUp(bench.new_backup("one", 1)));
