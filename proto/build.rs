@@ -26,6 +26,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "audit",
         "usage",
         "problems",
+        "reboots",
         "volumes",
         "copies",
         "dispatch",

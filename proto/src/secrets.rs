@@ -386,6 +386,8 @@ classify! {
     control::DeployMark { at_ms, service, revision }
     control::CanaryFigures { canary, old }
     control::SideFigures { requests, errors, unanswered, median_micros, p95_micros }
+    control::RebootProgress { state, summary, started_at_ms, ended_at_ms, turns }
+    control::RebootTurnProgress { node_id, hostname, phase, phase_name, since_ms, detail }
     control::UsagePoint { is_known, cpus, memory_bytes, requests_per_second, errors_per_second }
 }
 

@@ -21,6 +21,7 @@ use proto::control::follows_client::FollowsClient;
 use proto::control::logins_client::LoginsClient;
 use proto::control::policies_client::PoliciesClient;
 use proto::control::problems_client::ProblemsClient;
+use proto::control::reboots_client::RebootsClient;
 use proto::control::receivers_client::ReceiversClient;
 use proto::control::tokens_client::TokensClient;
 use proto::control::usage_client::UsageClient;
@@ -479,6 +480,11 @@ impl<E: CallError> Client<E> {
     /// Returns a client for calls about the past use of services and nodes.
     pub fn usage(&self) -> UsageClient<Transport> {
         UsageClient::new(self.transport(None)).max_decoding_message_size(ANSWER_MAX)
+    }
+
+    /// Returns a client for the calls about the round of reboots.
+    pub fn reboots(&self) -> RebootsClient<Transport> {
+        RebootsClient::new(self.transport(None)).max_decoding_message_size(ANSWER_MAX)
     }
 
     /// Returns a client for the list of problems.

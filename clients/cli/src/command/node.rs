@@ -1,4 +1,6 @@
-//! `node`: lists, changes, drains and removes nodes.
+//! `node`: lists, changes, drains, reboots and removes nodes.
+
+mod reboot;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -119,6 +121,8 @@ A task that no other node can take stays until the deadline: `rswarm service ps`
         /// Node to drain, by hostname or ID, or `self` for this node
         node: String,
     },
+    /// Reboot hosts one by one, and keep the services running
+    Reboot(reboot::RebootArgs),
     /// Remove one or more nodes that are down from the cluster
     #[command(alias = "remove")]
     Rm {
@@ -440,6 +444,7 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
             };
             return drain(client, &node, how, (wait, timeout)).await;
         }
+        Command::Reboot(args) => return reboot::run(client, &args).await,
         Command::Ps { mut list, node } => {
             list.filter
                 .push(format!("node={}", resolve_self(client, &node).await?));

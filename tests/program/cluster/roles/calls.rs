@@ -23,7 +23,7 @@ const WORKER: u8 = 3;
 
 /// Administrators make these calls, with an empty request.
 const OF_ADMINS: &str = "InitCluster JoinCluster Unlock UpdateCluster UpdateAcme JoinToken UnlockKey RotateAuthority Backup RestoreCluster \
-    LeaveCluster RehomeVolume ListAccess UpdateApi CreateToken RotateToken RevokeTokens PutProvider RemoveProviders AddBinding RemoveBindings \
+    LeaveCluster RebootNodes CancelReboots RehomeVolume ListAccess UpdateApi CreateToken RotateToken RevokeTokens PutProvider RemoveProviders AddBinding RemoveBindings \
     UpdatePolicy LoadImage SaveImages ImportImage CompareContext BuildImage ForwardSshAgent PullImage PushImage PruneBuilds \
     ImageHistory TagImage RemoveImages PruneImages Prune CreateVolume CreateContainer ChangeContainer RemoveContainer \
     CommitContainer CreateHostNetwork RemoveHostNetwork ConnectContainer DisconnectContainer ImportVolumes MakeFolders";
@@ -92,6 +92,7 @@ fn reads(aim: &Aim) -> Vec<Row> {
         row("CompareStack", In(Read), m!(c::CompareStackRequest { namespace: stack, point: first }), "KEY="),
         row("ListRoutes", Any(Read), (), "shop.test"),
         row("ListClusterVolumes", Any(Read), (), "shop_data"),
+        row("GetReboots", Any(Read), (), ""),
         row("ListProblems", Any(Read), (), ""),
         row("ListProblems", In(Read), m!(c::ListProblemsRequest { stack: stack }), ""),
         row("UsageHistory", In(Read), m!(c::UsageHistoryRequest { kind: Kind::Service, reference: name("web") }), ""),
