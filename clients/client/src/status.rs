@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use model::Timestamp;
 use model::object::{Activity, Node, NodeRole, Service, SlotKey, Task, UpdateStatus};
-use model::spec::{ImageRef, ServiceMode, ServiceSpec};
+use model::spec::{ImageRef, PublishMode, ServiceMode, ServiceSpec};
 use model::task_state::{DesiredState, TaskState};
 use proto::control::{Change, StackChange, StackRevisionSummary};
 use proto::types::{JobTally, Kind, ManagerStatus, ServiceStatus};
@@ -133,6 +133,11 @@ pub fn replicas(status: ServiceStatus, tally: Option<JobTally>) -> String {
         Some(t) => format!("{running} ({}/{} completed)", t.completed, t.total),
         None => running,
     }
+}
+
+/// Formats the ports that a service publishes in one mode. Those with `mode=host` are open only on nodes with a task.
+pub fn ports(service: &Service, mode: PublishMode) -> String {
+    crate::docker::ports(service.endpoint.ports.iter().filter(|port| port.mode == mode))
 }
 
 /// Returns the state of a node as a manager; empty for a worker.

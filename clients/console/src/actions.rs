@@ -1,5 +1,6 @@
 //! Carries out the actions of pages. A GET request of an action's path only asks for a confirmation.
 
+mod preview;
 mod removal;
 mod switch;
 mod volumes;
@@ -91,9 +92,13 @@ async fn confirm(
         match order.words.action {
             PageAction::Scale if order.number.is_none() => Ok(replicas_field(None)),
             PageAction::RollBackStack => Ok(stack_plan(&visit.daemon, &mut order).await?.0),
-            PageAction::RollBackService | PageAction::Steer(wire::Steer::Abort) => {
-                service_target(&visit.daemon, &mut order).await
+            PageAction::RollBackService => {
+                let effects = preview::rollback(&visit.daemon, &order).await?;
+                let target = service_target(&visit.daemon, &mut order).await?;
+                Ok(html! { (target) (effects) })
             }
+            PageAction::Steer(wire::Steer::Abort) => service_target(&visit.daemon, &mut order).await,
+            PageAction::Drain => preview::drain(&visit.daemon, &mut order).await,
             PageAction::Revoke => token_facts(&visit.daemon, &mut order).await,
             PageAction::RemoveService => removal::service_form(&visit.daemon, &mut order).await,
             PageAction::RemoveStack => removal::stack_form(&visit.daemon, &order).await,

@@ -2,6 +2,7 @@
 
 mod belongings;
 mod crashes;
+mod drain;
 mod lists;
 mod objects;
 mod overview;

@@ -4,6 +4,7 @@ pub(crate) mod access;
 pub(crate) mod actions;
 pub(crate) mod audit;
 pub(crate) mod chart;
+pub(crate) mod drain;
 pub(crate) mod health;
 pub(crate) mod hosts;
 pub(crate) mod layout;

@@ -72,3 +72,28 @@ fn a_drain_names_a_service_that_fits_no_other_node() {
     let said = drain_warnings(&sim.state, NodeId(1), UpdateOrder::StartFirst).concat();
     assert!(said.contains("service web can run only on n1: "), "{said}");
 }
+
+#[test]
+fn the_drain_of_the_last_active_node_tells_whether_each_service_stops() {
+    for nodes in [1, 2] {
+        let mut sim = Sim::new(nodes);
+        if let Some(other) = sim.state.node(NodeId(2)) {
+            let mut spec = other.spec.clone();
+            spec.availability = model::object::Availability::Pause;
+            let paused =
+                manager_core::admit::update_node(&sim.state, "n2", None, spec, &Default::default(), sim.now);
+            sim.admit(paused);
+        }
+        sim.create(service("web", 1, &[]));
+        for (order, effect) in [
+            (UpdateOrder::StartFirst, "its task runs on there"),
+            (UpdateOrder::StopFirst, "when the drain stops it"),
+        ] {
+            let said = drain_warnings(&sim.state, NodeId(1), order).concat();
+            assert!(
+                said.contains(&format!("web can run only on n1: {effect}")),
+                "{nodes}: {said}"
+            );
+        }
+    }
+}

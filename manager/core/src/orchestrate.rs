@@ -54,6 +54,7 @@ use model::{ServiceId, TaskId, Timestamp, template};
 pub(crate) use begun::has_reached_all_slots;
 pub(crate) use exited_ports::stop_exited_rivals;
 pub(crate) use kept_files::only_restarts;
+pub(crate) use leave::serves;
 pub(crate) use lost::{give_up, has_run, holds_slot};
 pub(crate) use node::{enforce_node, last_to_leave};
 pub(crate) use node_wait::{NodeWait, PATIENCE as NODE_PATIENCE};

@@ -15,20 +15,22 @@ static SERVICES: Mutex<BTreeMap<ServiceId, ServiceRestarts>> = Mutex::new(BTreeM
 /// Time without a restart that ends a series.
 const SERIES_GAP: Duration = Duration::from_secs(15 * 60);
 
-/// Restarts that follow each other closely. The times are those of the log.
+/// Restarts of one revision that follow each other closely. The times are those of the log.
 #[derive(Clone, Copy)]
 pub(crate) struct RestartSeries {
     pub(crate) count: u64,
     pub(crate) first: Timestamp,
     pub(crate) last: Timestamp,
+    /// The revision of the tasks that have ended.
+    pub(crate) revision: u64,
 }
 
 #[derive(Default)]
 struct ServiceRestarts {
     count: u64,
     series: Option<RestartSeries>,
-    /// Slots whose task ended by itself and has no successor yet, each with the run of its job.
-    ended: BTreeMap<SlotKey, u64>,
+    /// Slots whose task ended by itself and has no successor yet, each with the run of its job and the revision of that task.
+    ended: BTreeMap<SlotKey, (u64, u64)>,
 }
 
 impl ServiceRestarts {
@@ -36,11 +38,17 @@ impl ServiceRestarts {
         self.series.filter(|series| now.since(series.last) < SERIES_GAP)
     }
 
-    fn add(&mut self, last: Timestamp) {
+    fn add(&mut self, last: Timestamp, revision: u64) {
         let (count, first) = self
             .series_at(last)
+            .filter(|series| series.revision == revision)
             .map_or((1, last), |series| (series.count + 1, series.first));
-        self.series = Some(RestartSeries { count, first, last });
+        self.series = Some(RestartSeries {
+            count,
+            first,
+            last,
+            revision,
+        });
         self.count += 1;
     }
 }
@@ -55,16 +63,19 @@ pub(crate) fn count(changes: &Changes) {
             && ended_by_itself(after)
         {
             let restarts = services.entry(after.service).or_default();
-            restarts.ended.insert(after.slot, after.iteration);
+            restarts
+                .ended
+                .insert(after.slot, (after.iteration, after.spec_version));
         }
     }
     for change in &changes.items {
         match (&change.before, &change.after) {
             (None, Some(Object::Task(new))) => {
                 if let Some(restarts) = services.get_mut(&new.service)
-                    && restarts.ended.remove(&new.slot) == Some(new.iteration)
+                    && let Some((iteration, revision)) = restarts.ended.remove(&new.slot)
+                    && iteration == new.iteration
                 {
-                    restarts.add(new.meta.created_at);
+                    restarts.add(new.meta.created_at, revision);
                 }
             }
             (Some(Object::Service(removed)), None) => drop(services.remove(&removed.id)),
@@ -95,11 +106,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_quiet_time_ends_a_series_of_restarts() {
+    fn a_quiet_time_or_another_revision_ends_a_series_of_restarts() {
         let mut restarts = ServiceRestarts::default();
-        for (minute, count, first) in [(1, 1, 1), (10, 2, 1), (20, 3, 1), (40, 1, 40)] {
+        for (minute, revision, count, first) in [
+            (1, 1, 1, 1),
+            (10, 1, 2, 1),
+            (20, 1, 3, 1),
+            (40, 1, 1, 40),
+            (41, 2, 1, 41),
+        ] {
             let now = Timestamp(minute * 60_000);
-            restarts.add(now);
+            restarts.add(now, revision);
             let series = restarts.series_at(now).unwrap();
             assert_eq!((series.count, series.first.0 / 60_000), (count, first));
         }

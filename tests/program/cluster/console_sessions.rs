@@ -130,7 +130,7 @@ fn services_and_stacks_change(bed: &Bed, ada: &Person, root: &Person) -> Outcome
         "rswarm service scale shop_web=2",
     )?;
     contains(&spec()?, "\"Replicas\":2")?;
-    ada.does_not_see("/services/shop_web", "was scaled")?;
+    ada.does_not_see("/services/shop_web", "new number of replicas")?;
     ada.sends("/services/shop_web/promote", "", "Nothing was changed")?;
     ada.sends("/services/blog_web/scale", "replicas=2", " 404 ")?;
     ada.does_not_see("/stacks/shop", "/rollback")?;

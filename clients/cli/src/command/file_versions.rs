@@ -1,8 +1,8 @@
 //! `secret history` and `config history`: the versions that deploys of a stack have made.
 
 use client::time;
-use model::object::{Key, Object};
-use model::spec::ServiceSpec;
+use client::users::ObjectUsers;
+use model::object::Object;
 use proto::types::Kind;
 use serde_json::json;
 
@@ -27,16 +27,14 @@ pub(crate) async fn history(
         )));
     }
     versions.sort_by_key(|version| (!version.is_earlier(), version.meta().version));
-    let services = client.services(&[]).await?;
+    let users = ObjectUsers::read(client).await?;
     let row = |version: &Object| {
-        let users = services.iter().filter(|(s, ..)| uses(&s.spec, version.key()));
-        let users: Vec<&str> = users.map(|(s, ..)| s.spec.name.as_str()).collect();
         let meta = version.meta();
         json!({
             "ID": version.key().id_text(),
             "CreatedAt": time::ago(meta.created_at.0),
             "State": if version.is_earlier() { format!("replaced {}", time::ago(meta.updated_at.0)) } else { "current".into() },
-            "Services": users.join(", "),
+            "Services": users.of([version.key()]).join(", "),
         })
     };
     let columns = [
@@ -50,9 +48,4 @@ pub(crate) async fn history(
         ..ListArgs::default()
     };
     render::list(&versions.iter().map(row).collect::<Vec<_>>(), &columns, &how)
-}
-
-fn uses(spec: &ServiceSpec, key: Key) -> bool {
-    matches!(key, Key::Secret(id) if spec.uses_version(id))
-        || spec.task.configs().any(|c| Key::Config(c.id) == key)
 }

@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 
 use client::calls::{CallError, OUTAGE_MAX};
 use client::docker;
+use client::drain::{TasksLeft, count, tasks_left, tasks_on, why_tasks_stay};
 use client::status::manager_status;
-use model::NodeId;
 use model::object::{Availability, Cluster, Drain, Node, NodeRole, NodeSpec, Object};
 use model::spec::UpdateOrder;
 use model::units::{format_duration, parse_duration};
@@ -30,8 +30,6 @@ use crate::render::{self, InspectArgs, Inspected, ListArgs};
 
 /// Interval between the questions why tasks stay on a drained node.
 const WHY_INTERVAL: Duration = Duration::from_secs(5);
-/// Maximum number of services in one round of these questions.
-const WHY_SERVICES_MAX: usize = 10;
 /// Interval between checks of a drained node.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -223,8 +221,7 @@ async fn wait_until_empty(client: &Client, node: &Node, timeout: Option<Duration
     let mut heard_at = began;
     loop {
         let look = async {
-            let tasks = client.list(Kind::Task, &[format!("node={}", node.id)]).await?;
-            let left = left_on(&tasks, node.id);
+            let left = tasks_on(client, node.id).await?;
             let text = format!("{} ({})", count(&left), describe_left(client, &left).await?);
             Ok::<_, Fail>((left, text, moves.look(client).await?))
         };
@@ -246,7 +243,7 @@ async fn wait_until_empty(client: &Client, node: &Node, timeout: Option<Duration
             last.clone_from(&text);
         }
         if asked_at.elapsed() >= WHY_INTERVAL {
-            let waits = waits_of(client, &left).await;
+            let waits = why_tasks_stay(client, &left).await;
             for why in waits.iter().filter(|why| !told.contains(*why)) {
                 moves.suspend(|| render::progress(why));
             }
@@ -271,42 +268,9 @@ async fn wait_until_empty(client: &Client, node: &Node, timeout: Option<Duration
     }
 }
 
-/// The lines of `service why` that concern whole services. A removed service has none.
-async fn waits_of(client: &Client, left: &BTreeMap<String, usize>) -> Vec<String> {
-    let mut waits = Vec::new();
-    for name in left.keys().take(WHY_SERVICES_MAX) {
-        let request = proto::control::GetRequest {
-            kind: Kind::Service.into(),
-            reference: name.clone(),
-        };
-        let reply = client.control().service_why(request).await;
-        let lines = reply.into_iter().flat_map(|reply| reply.into_inner().tasks);
-        waits.extend(lines.filter(|line| line.name == *name).map(|line| line.message));
-    }
-    waits
-}
-
-/// Returns the number of unfinished tasks of each service on a node.
-fn left_on(tasks: &[Object], node: NodeId) -> BTreeMap<String, usize> {
-    let mut left: BTreeMap<String, usize> = BTreeMap::new();
-    for object in tasks {
-        if let Object::Task(task) = object
-            && task.node == Some(node)
-            && !task.status.state.is_terminal()
-        {
-            *left.entry(task.service_name.clone()).or_default() += 1;
-        }
-    }
-    left
-}
-
-fn count(left: &BTreeMap<String, usize>) -> String {
-    render::tasks(left.values().sum())
-}
-
 /// Describes the remaining tasks of each service. A note marks services with an active update, which replaces all their
 /// tasks anyway.
-async fn describe_left(client: &Client, left: &BTreeMap<String, usize>) -> Result<String, Fail> {
+async fn describe_left(client: &Client, left: &TasksLeft) -> Result<String, Fail> {
     let services = client.list(Kind::Service, &[]).await?;
     let is_updated = |name: &str| {
         services.iter().any(|object| {
@@ -327,25 +291,11 @@ async fn describe_left(client: &Client, left: &BTreeMap<String, usize>) -> Resul
     Ok(each.collect::<Vec<_>>().join("; "))
 }
 
-/// Returns the number of remaining tasks of each service for all drained nodes.
-async fn left_on_drained(
-    client: &Client,
-    nodes: impl Iterator<Item = &Node>,
-) -> Result<BTreeMap<NodeId, BTreeMap<String, usize>>, Fail> {
-    let mut all = BTreeMap::new();
-    for node in nodes.filter(|n| n.spec.availability == Availability::Drain) {
-        let tasks = client.list(Kind::Task, &[format!("node={}", node.id)]).await?;
-        all.insert(node.id, left_on(&tasks, node.id));
-    }
-    Ok(all)
-}
-
 /// Returns the output of `inspect` for a node.
 pub(crate) async fn inspect_node(client: &Client, node: &Node) -> Result<Inspected, Fail> {
-    let mut left = left_on_drained(client, std::iter::once(node)).await?;
+    let left = tasks_left(client, node).await?;
     let manager = client.manager(node).await?;
     let mut value = docker::node(node, manager.as_ref());
-    let left = left.remove(&node.id);
     if let Some(left) = &left {
         // The number of remaining tasks by service.
         value["Draining"] = json!(left);
@@ -360,15 +310,16 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
             let own_id = resolve_self(client, "self").await?;
             let cluster = client.cluster().await?;
             let nodes = client.nodes(&args.filter).await?;
-            let left = left_on_drained(client, nodes.iter().map(|(n, _)| &**n)).await?;
+            let mut left = BTreeMap::new();
+            for (node, _) in &nodes {
+                left.insert(node.id, tasks_left(client, node).await?.unwrap_or_default());
+            }
             let rows: Vec<_> = nodes
                 .iter()
                 .map(|(n, manager)| {
                     let id = n.id.to_string();
                     let mark = if id == own_id { " *" } else { "" };
-                    let still = left.get(&n.id).filter(|left| !left.is_empty());
-                    let availability = docker::availability(n);
-                    let shown = still.map_or_else(|| availability.to_owned(), |left| format!("{availability} ({} left)", count(left)));
+                    let (availability, shown) = (docker::availability(n), client::drain::availability(n, &left[&n.id]));
                     json!({
                         "ID": id, "Shown": format!("{id}{mark}"), "Self": id == own_id, "Hostname": n.description.hostname, "Status": docker::state(n),
                         "DataPlane": docker::data_plane(n), "Disk": docker::disk(n),

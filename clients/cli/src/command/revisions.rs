@@ -64,6 +64,7 @@ pub(crate) async fn name_target(client: &Client, service: &Service, to: Option<u
 
 pub(crate) async fn history(client: &Client, args: &HistoryArgs) -> Result<(), Fail> {
     let (revisions, previous) = revisions(client, &args.service).await?;
+    let failed = client.service(&args.service).await?.failed_versions.clone();
     let present = revisions.last().map(|r| r.number);
     let mut before: Option<&Revision> = None;
     let mut rows = Vec::new();
@@ -75,11 +76,20 @@ pub(crate) async fn history(client: &Client, args: &HistoryArgs) -> Result<(), F
             Some((end, _)) if !args.no_trunc => format!("{}…", &changes[..end]),
             Some(_) | None => changes.clone(),
         };
-        let at = revision.origin.at;
+        let (at, has_failed) = (revision.origin.at, failed.contains(&revision.number));
+        let now = if Some(revision.number) == present {
+            "*"
+        } else if revision.number == previous {
+            "previous"
+        } else {
+            ""
+        };
         rows.push(json!({
             "ID": revision.number.to_string(),
             "Revision": revision.number,
-            "Now": if Some(revision.number) == present { "*" } else if revision.number == previous { "previous" } else { "" },
+            "Now": now,
+            "Failed": has_failed,
+            "Marks": format!("{now} {}", if has_failed { "failed" } else { "" }).trim(),
             "CreatedAt": if at.0 == 0 { String::new() } else { at.rfc3339() },
             "Created": if at.0 == 0 { String::new() } else { time::ago(at.0) },
             "By": if revision.origin.by.is_empty() { "(cluster)" } else { &revision.origin.by },
@@ -91,7 +101,7 @@ pub(crate) async fn history(client: &Client, args: &HistoryArgs) -> Result<(), F
     }
     let columns = [
         ("REVISION", "Revision"),
-        ("", "Now"),
+        ("", "Marks"),
         ("CREATED", "Created"),
         ("BY", "By"),
         ("CAUSE", "Cause"),

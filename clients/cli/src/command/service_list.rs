@@ -38,14 +38,12 @@ pub(crate) async fn ls(client: &Client, args: &ListArgs) -> Result<(), Fail> {
         .map(|(s, status, tally)| {
             let id = s.id.to_string();
             let (last, next) = job::times(s);
-            // Ports with `mode=host` are open only on nodes with a task, so the list of tasks shows them.
-            let ingress = s.endpoint.ports.iter().filter(|p| p.mode == PublishMode::Ingress);
             let routes: Vec<String> = s.spec.effective_routes().iter().map(Route::name).collect();
             let rest = if s.is_stopped { " (stopped)" } else if s.is_asleep { " (asleep)" } else { "" };
             json!({
                 "ID": id, "Shown": render::short(&id, args.no_trunc), "Name": s.spec.name, "Mode": mode(&s.spec.mode),
                 "Replicas": replicas(*status, *tally) + rest, "Image": ImageRef::shown(&s.spec.task.container.image),
-                "Ports": docker::ports(ingress), "LastRun": last, "NextRun": next, "Routes": routes.join(", "),
+                "Ports": status::ports(s, PublishMode::Ingress), "LastRun": last, "NextRun": next, "Routes": routes.join(", "),
                 "Problem": problem_of(&s.spec.name).unwrap_or_default(),
             })
         })

@@ -50,7 +50,7 @@ pub(super) async fn form(
             order.arguments = format!(" {}", quoted(id));
             let contents = name_contents(daemon, &shown.name, id).await;
             html! {
-                p { "Contents: " strong { (parts::cut(&contents)) } }
+                (contents)
                 input type="hidden" name="id" value=(id);
                 @if !details.group.is_empty() {
                     p { "This also restores " strong { (parts::cut(&details.group.join(", "))) } ", because services use these volumes together." }
@@ -70,24 +70,36 @@ pub(super) async fn form(
     Ok(html! { (parts::facts(&facts)) (more) })
 }
 
-/// The contents with this ID, as the history lists them. The restore itself reports an ID that is missing there.
-async fn name_contents(daemon: &Daemon, volume: &str, id: &str) -> String {
+/// Names the contents with this ID. The ID of restic tells a visitor nothing, so this waits for the repository, however slow it is.
+async fn name_contents(daemon: &Daemon, volume: &str, id: &str) -> Markup {
+    let named = |name: &str, more: Markup| html! { p { "Contents: " strong { (parts::cut(name)) } (more) } };
     if id == LATEST {
-        return "the newest backup".to_owned();
+        return named("the newest backup", html! {});
     }
     let short = client::volumes::short_id(id);
     if short == id {
-        return id.to_owned();
+        return named(id, html! {});
     }
     let request = wire::VolumeHistoryRequest {
         name: volume.to_owned(),
         ..Default::default()
     };
-    let history = crate::pages::optional(daemon, daemon.volumes().volume_history(request)).await;
-    let mut lines = history.into_iter().flat_map(|reply| reply.into_inner().saved);
-    match lines.find(|line| line.restic_id == id) {
-        Some(line) => format!("{} (restic {short})", line.id),
-        None => format!("restic {short}"),
+    let (saved, why) = match daemon.volumes().volume_history(request).await {
+        Ok(reply) => {
+            let history = reply.into_inner();
+            (history.saved, history.problems.join("; "))
+        }
+        Err(status) => (Vec::new(), PageError::from(status).message),
+    };
+    match saved.iter().find(|line| line.restic_id == id) {
+        Some(line) => named(
+            &line.id,
+            html! { ", made at " (client::time::shown(line.at_ms)) " (restic " (short) ")" },
+        ),
+        None => html! {
+            (named(&format!("restic {short}"), html! {}))
+            (parts::notice(parts::Tone::Warn, html! { strong { "The name and the date of this backup are not known. " } (parts::sentence(&why)) }))
+        },
     }
 }
 

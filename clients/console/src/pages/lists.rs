@@ -64,7 +64,7 @@ pub(super) async fn tasks(visit: Visit, query: PageQuery) -> Response {
 }
 
 pub(super) async fn nodes(visit: Visit, query: PageQuery) -> Response {
-    let page = LivePage::new(Section::Nodes, "Nodes", &[Kind::Node]);
+    let page = LivePage::new(Section::Nodes, "Nodes", &[Kind::Node, Kind::Task]);
     page.show_with(visit, query, |visit, query| async move {
         let list = query.select(reads::nodes(&visit.daemon).await?, |(node, ..)| {
             node.description.hostname.clone()

@@ -106,7 +106,7 @@ pub(super) async fn task(visit: Visit, Path(id): Path<String>) -> Response {
 }
 
 pub(super) async fn node(visit: Visit, Path(reference): Path<String>, query: PageQuery) -> Response {
-    let page = LivePage::new(Section::Nodes, "Node", &[Kind::Node, Kind::Task]);
+    let page = LivePage::new(Section::Nodes, "Node", &[Kind::Node, Kind::Task, Kind::Volume]);
     page.show_with(
         visit,
         (reference, query),
@@ -127,6 +127,7 @@ pub(super) async fn node(visit: Visit, Path(reference): Path<String>, query: Pag
                     "problems",
                     reads::problems_of(daemon, "node", Some(&listed.0.description.hostname)).await,
                 ),
+                ("drain", super::drain::of(&visit, &listed.0).await?),
                 ("details", node::details(listed, now())),
                 ("charts", chart::charts(usage.as_ref(), query.is_day)),
                 (

@@ -11,8 +11,8 @@ use proto::types::{self, ClusterProblem, Kind, ManagerStatus};
 
 use crate::error::PageError;
 use crate::view::health::{CountedService, HostNames, ListedNode, host_names, of_problems};
-use crate::view::lists::TASK_CHOICES;
 use crate::view::paging::{ListPage, PAGE_ROWS, PageQuery};
+use crate::view::parts::Tone;
 use crate::view::problems::ProblemAnswer;
 use crate::visit::Daemon;
 
@@ -44,7 +44,7 @@ fn for_badges(answer: &ProblemAnswer) -> Option<&[ClusterProblem]> {
 /// Lists the nodes.
 pub(super) async fn nodes(daemon: &Daemon) -> Result<Vec<ListedNode>, PageError> {
     let nodes = daemon.nodes(&[]).await?;
-    Ok(with_badges(nodes, &problems(daemon).await))
+    with_badges(daemon, nodes, &problems(daemon).await).await
 }
 
 /// Lists all services and nodes, and returns the problems from which they have their badges.
@@ -53,22 +53,29 @@ pub(super) async fn whole_cluster(
 ) -> Result<(Vec<CountedService>, Vec<ListedNode>, ProblemAnswer), PageError> {
     let services = list(daemon, Kind::Service, &[], 0, 0).await?.rows;
     let (nodes, answer) = (daemon.nodes(&[]).await?, problems(daemon).await);
+    let nodes = with_badges(daemon, nodes, &answer).await?;
     let services = services.into_iter().map(|row| counted(row, &answer));
-    Ok((
-        services.collect::<Result<_, _>>()?,
-        with_badges(nodes, &answer),
-        answer,
-    ))
+    Ok((services.collect::<Result<_, _>>()?, nodes, answer))
 }
 
-fn with_badges(nodes: Vec<(Arc<Node>, Option<ManagerStatus>)>, answer: &ProblemAnswer) -> Vec<ListedNode> {
-    let listed = nodes.into_iter().map(|(node, manager)| {
+async fn with_badges(
+    daemon: &Daemon,
+    nodes: Vec<(Arc<Node>, Option<ManagerStatus>)>,
+    answer: &ProblemAnswer,
+) -> Result<Vec<ListedNode>, PageError> {
+    let mut listed = Vec::new();
+    for (node, manager) in nodes {
+        let left = client::drain::tasks_left(daemon, &node)
+            .await?
+            .unwrap_or_default();
+        let drain =
+            (!left.is_empty()).then(|| (Tone::Busy, client::drain::availability(&node, &left).into()));
         let of_name = |name: &str| of_problems(for_badges(answer), "node", name);
         // Problems name a node by its ID if another one has its host name.
         let problem = of_name(&node.description.hostname).or_else(|| of_name(&node.id.short()));
-        (node, manager, problem)
-    });
-    listed.collect()
+        listed.push((node, manager, problem.or(drain)));
+    }
+    Ok(listed)
 }
 
 /// Returns the card with the problems of an object, or of all objects of a kind.
@@ -202,17 +209,15 @@ pub(super) async fn tasks(
     Ok(ListPage { rows, total })
 }
 
-/// Returns the filters for a choice of [`TASK_CHOICES`], and `more`.
+/// Returns the filters for a value of the parameter `show`, and `more`.
 pub(super) fn task_filters(show: &str, more: impl IntoIterator<Item = String>) -> Vec<String> {
-    let (.., filters) = TASK_CHOICES
-        .iter()
-        .find(|choice| choice.0 == show)
-        .unwrap_or(&TASK_CHOICES[0]);
+    let mut filters = match show {
+        "failed" => Vec::from(["state=failed", "state=rejected", "state=orphaned"].map(String::from)),
+        "all" => Vec::new(),
+        _ => client::users::unfinished_tasks(),
+    };
+    filters.extend(more);
     filters
-        .iter()
-        .map(|filter| (*filter).to_owned())
-        .chain(more)
-        .collect()
 }
 
 /// Returns the filter for the search of a query, if it has one.

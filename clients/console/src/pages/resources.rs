@@ -5,6 +5,7 @@ use axum::extract::Path;
 use axum::response::Response;
 use axum::routing::get;
 use client::time::now;
+use client::users::ObjectUsers;
 use proto::host::ListImagesRequest;
 use proto::types::Kind;
 
@@ -39,15 +40,20 @@ pub(super) fn routes() -> Router {
     router
 }
 
+/// The filter that adds the earlier versions of secrets and configs to their list.
+fn with_versions(kind: Kind) -> Vec<String> {
+    Vec::from_iter((kind != Kind::Network).then(|| "versions=all".to_owned()))
+}
+
 async fn list(visit: Visit, kind: Kind, title: &'static str, query: PageQuery) -> Response {
     let page = LivePage::new(Section::Resources, title, &[kind, Kind::Service]);
     page.show_with(
         visit,
         (kind, title.to_owned(), query),
         |visit, (kind, title, query)| async move {
-            let objects = visit.daemon.list(kind, &[]).await?;
-            let services = reads::services(&visit.daemon, &[], 0, 0).await?.rows;
-            Ok(resources::list(&title, objects, &services, &query, now()))
+            let objects = visit.daemon.list(kind, &with_versions(kind)).await?;
+            let users = ObjectUsers::read(&visit.daemon).await?;
+            Ok(resources::list(&title, objects, &users, &query, now()))
         },
     )
     .await
@@ -60,10 +66,13 @@ async fn one(visit: Visit, kind: Kind, title: &'static str, name: String) -> Res
         (kind, title.to_owned(), name),
         |visit, (kind, title, name)| async move {
             let object = visit.daemon.get(kind, &name).await?;
-            let services = reads::services(&visit.daemon, &[], 0, 0).await?.rows;
+            let mut filters = with_versions(kind);
+            filters.push(format!("name={}", object.name()));
+            let versions = visit.daemon.list(kind, &filters).await?;
+            let users = ObjectUsers::read(&visit.daemon).await?;
             Ok(vec![(
                 "details",
-                resources::details(&title, &object, &services, &visit.rights, now()),
+                resources::details(&title, (&object, &versions), &users, &visit.rights, now()),
             )])
         },
     )
@@ -73,9 +82,9 @@ async fn one(visit: Visit, kind: Kind, title: &'static str, name: String) -> Res
 async fn images(visit: Visit, query: PageQuery) -> Response {
     let page = LivePage::new(Section::Resources, "Images", &[Kind::Service]);
     page.show_with(visit, query, |visit, query| async move {
-        let services = reads::services(&visit.daemon, &[], 0, 0).await?.rows;
+        let users = ObjectUsers::read(&visit.daemon).await?;
         let hosts = reads::hosts(&visit.daemon).await;
-        Ok(resources::images(&services, &hosts, &query))
+        Ok(resources::images(&users, &hosts, &query))
     })
     .await
 }

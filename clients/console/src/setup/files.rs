@@ -144,10 +144,12 @@ async fn save(visit: Visit, kind: Kind, name: String, request: Request) -> Resul
         Ok(reply) => reply,
         Err(error) => return Ok(show(visit, kind, name, Some((fields, error))).await),
     };
+    let mut updated = reply.services.clone();
+    updated.retain(|service| !reply.unchanged.contains(service));
     let result = html! {
         p {
-            "The " (kind.word()) " " (name) " has the new content."
-            @if !reply.services.is_empty() { " Follow the rollout of " (links("services", &reply.services)) }
+            "The " (kind.word()) " " (name) " has the content that you sent."
+            @if !updated.is_empty() { " Follow the rollout of " (links("services", &updated)) }
         }
         (command(kind, &name))
     };

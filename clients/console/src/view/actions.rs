@@ -60,7 +60,7 @@ pub(crate) struct ActionWords {
 #[rustfmt::skip]
 pub(crate) static ACTIONS: [ActionWords; 23] = [
     ActionWords { action: PageAction::Scale, section: "services", verb: "scale", label: "Scale", is_disruptive: false,
-        command: "service scale {}", effect: "A lower number stops tasks of {}.", done: "The service {} was scaled." },
+        command: "service scale {}", effect: "A lower number stops tasks of {}.", done: "The service {} has the new number of replicas." },
     ActionWords { action: PageAction::Restart, section: "services", verb: "restart", label: "Restart", is_disruptive: true,
         command: "service restart {}", effect: "A rollout restarts all tasks of {}. A stopped service starts.", done: "The restart of {} has begun." },
     ActionWords { action: PageAction::RollBackService, section: "services", verb: "rollback", label: "Roll back", is_disruptive: true,
@@ -92,9 +92,9 @@ pub(crate) static ACTIONS: [ActionWords; 23] = [
     ActionWords { action: PageAction::RemoveReceiver, section: "receivers", verb: "remove", label: "Remove", is_disruptive: true,
         command: "notify rm {}", effect: "The receiver {} gets no more messages, and its address is forgotten.", done: "The receiver {} is removed." },
     ActionWords { action: PageAction::Drain, section: "nodes", verb: "drain", label: "Drain", is_disruptive: true,
-        command: "node drain {}", effect: "The tasks of {} move to other nodes, and it gets no new ones.", done: "The tasks of {} are moving to other nodes." },
+        command: "node drain {}", effect: "The node {} gets no new tasks, and its tasks leave for the nodes that can take them.", done: "The drain of {} has begun." },
     ActionWords { action: PageAction::Activate, section: "nodes", verb: "activate", label: "Activate", is_disruptive: false,
-        command: "node update --availability active {}", effect: "The node {} takes new tasks again. Running tasks do not move back.", done: "The node {} takes tasks again." },
+        command: "node update --availability active {}", effect: "The node {} takes new tasks again.", done: "The node {} takes tasks again." },
     ActionWords { action: PageAction::Revoke, section: "tokens", verb: "revoke", label: "Revoke", is_disruptive: true,
         command: "token rm {}", effect: "The token ends at once, with its open connections and all tokens that were made from it.", done: "The token was revoked." },
     ActionWords { action: PageAction::RemoveService, section: "services", verb: "remove", label: "Remove", is_disruptive: true,
@@ -253,6 +253,10 @@ impl ActionOrder {
 
     /// A button that opens the form.
     fn button(&self, more: Markup) -> Markup {
+        // The forms of these actions need a preview from the daemon, so they have pages of their own.
+        if matches!(self.words.action, PageAction::Drain | PageAction::RollBackService) {
+            return html! { a.button id={ "action-" (self.words.verb) } href=(self.path()) { (self.words.label) } };
+        }
         html! {
             details.action id={ "action-" (self.words.verb) } name="action" { summary.button { (self.words.label) } (self.form(more)) }
         }
@@ -432,7 +436,9 @@ mod tests {
         ] {
             for failed in [1, 2] {
                 service.failed_versions = vec![failed];
-                let html = service_button(action, &service).into_string();
+                let mut order = ActionOrder::new(action, "web", None);
+                let target = order.name_target(&service);
+                let html = order.form(target).into_string();
                 assert!(html.contains("revision 2 (web:2)"), "{html}");
                 assert_eq!(html.contains("which has failed"), failed == 2, "{html}");
                 assert_eq!(html.contains(r#"name="to" value="2""#), is_fixed, "{html}");

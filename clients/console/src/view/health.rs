@@ -7,7 +7,7 @@ use std::sync::Arc;
 use client::{docker, problems};
 use model::NodeId;
 use model::job::RunState;
-use model::object::{Availability, Node, NodeState, Service, Task, UpdateState};
+use model::object::{Availability, Node, NodeState, Service, Task, TaskLoss, UpdateState};
 use model::task_state::TaskState;
 use proto::types::{ClusterProblem, JobTally, ManagerStatus, ServiceStatus};
 
@@ -38,7 +38,7 @@ pub(crate) fn of_problems(all: Option<&[ClusterProblem]>, kind: &str, name: &str
     ))
 }
 
-/// A node with its status as a manager, which a worker lacks, and its worst problem.
+/// A node with its status as a manager, which a worker lacks, and the badge of its worst problem or of its unfinished drain.
 pub(crate) type ListedNode = (Arc<Node>, Option<ManagerStatus>, Option<Badge>);
 
 /// The host name of each node.
@@ -136,6 +136,7 @@ pub(crate) fn task_health(task: &Task) -> (Tone, &'static str) {
     let tone = match state {
         TaskState::Failed | TaskState::Rejected | TaskState::Orphaned => Tone::Bad,
         _ if state.is_terminal() => Tone::Idle,
+        _ if task.loss != TaskLoss::None => return (Tone::Bad, "lost"),
         _ if !task.desired.is_live() => return (Tone::Busy, "stopping"),
         TaskState::Running if task.status.unready => return (Tone::Warn, "not ready"),
         TaskState::Running => Tone::Good,

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use client::{docker, routes, status};
+use client::{routes, status};
 use maud::{Html as Markup, html};
 use model::Timestamp;
 use model::object::{Service, SlotKey, Task};
@@ -14,16 +14,8 @@ use super::health::{CountedService, HostNames, task_health};
 use super::paging::{ListPage, PageQuery, pager};
 use super::parts::{self, Tone, ago, badge, cut, empty, heading, link, path, search, table};
 
-/// The choices of the parameter `show`, each with its name and its filters.
-pub(crate) const TASK_CHOICES: [(&str, &str, &[&str]); 3] = [
-    ("", "Current", &["desired-state=running", "desired-state=ready"]),
-    (
-        "failed",
-        "Failed",
-        &["state=failed", "state=rejected", "state=orphaned"],
-    ),
-    ("all", "All", &[]),
-];
+/// The choices of the parameter `show`, each with its name.
+const TASK_CHOICES: [(&str, &str); 3] = [("", "Current"), ("failed", "Failed"), ("all", "All")];
 
 /// A whole page with one list. `none` stands in place of a list without rows.
 pub(crate) fn page<T>(
@@ -59,16 +51,11 @@ fn body<T>(query: &PageQuery, list: &ListPage<T>, rows: Markup, none: Markup) ->
 
 /// The published ports and the routes of a service.
 pub(crate) fn addresses(service: &Service) -> String {
-    // Ports with `mode=host` are open only on nodes with a task.
-    let ports = docker::ports(
-        service
-            .endpoint
-            .ports
-            .iter()
-            .filter(|port| port.mode == PublishMode::Ingress),
-    );
     let mut all: Vec<String> = service.spec.effective_routes().iter().map(Route::name).collect();
-    all.extend(Some(ports).filter(|ports| !ports.is_empty()));
+    let [of_mesh, of_hosts] =
+        [PublishMode::Ingress, PublishMode::Host].map(|mode| status::ports(service, mode));
+    all.extend((!of_mesh.is_empty()).then_some(of_mesh));
+    all.extend((!of_hosts.is_empty()).then(|| format!("on the hosts of its tasks: {of_hosts}")));
     cut(&all.join(", "))
 }
 
@@ -159,7 +146,7 @@ pub(crate) fn task_browser(
     html! {
         .toolbar {
             nav.choice aria-label="Which tasks" {
-                @for (show, name, _) in TASK_CHOICES {
+                @for (show, name) in TASK_CHOICES {
                     a href=(query.link(show, 0)) data-in-place aria-current=[(query.show == show).then_some("true")] { (name) }
                 }
             }

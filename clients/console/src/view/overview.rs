@@ -8,9 +8,9 @@ use model::{ServiceId, Timestamp};
 use proto::control::ClusterVolume;
 
 use super::PageParts;
-use super::health::{Badge, CountedService, ListedNode};
+use super::health::{Badge, CountedService, ListedNode, node_health};
 use super::lists::nothing_runs;
-use super::parts::{Tone, badge, cut, heading, link, notice, sentence, with_code};
+use super::parts::{Tone, badge, cut, heading, link, notice, path, sentence, with_code};
 use super::problems::{self, ProblemAnswer};
 
 /// Maximum number of listed objects that change or are not ready.
@@ -56,7 +56,7 @@ pub(crate) fn parts(survey: &ClusterSurvey, answer: &ProblemAnswer, now: Timesta
     ]
 }
 
-/// The rows of the volumes that move, and of the services that change or lack tasks without being part of a problem.
+/// The rows of the nodes whose drain has not ended, of the volumes that move, and of the services that change or lack tasks without being part of a problem.
 fn unsettled(survey: &ClusterSurvey) -> Vec<Markup> {
     let row = |(tone, word): Badge, name: Markup, why: &str| {
         html! { li { div { (badge(tone, &word)) } (name) span { (with_code(&cut(why))) } } }
@@ -68,6 +68,17 @@ fn unsettled(survey: &ClusterSurvey) -> Vec<Markup> {
             .filter(|counted| counted.health().0 == Tone::Busy),
     );
     let mut rows = Vec::new();
+    for listed in &survey.nodes {
+        let (health, node) = (node_health(listed), &listed.0);
+        if health.0 == Tone::Busy {
+            let name = html! { a href=(path("nodes", &node.id.to_string())) { (node.description.hostname) } };
+            rows.push(row(
+                health,
+                name,
+                "The page of the node lists these tasks, and says why they stay.",
+            ));
+        }
+    }
     for counted in services {
         let (service, name) = (&counted.service, counted.service.spec.name.as_str());
         let rollout = service.update.as_ref().filter(|_| service.is_between_specs());
@@ -103,7 +114,7 @@ fn figures(survey: &ClusterSurvey) -> Markup {
     let ready = survey
         .nodes
         .iter()
-        .filter(|(node, ..)| node.status.state != model::object::NodeState::Down)
+        .filter(|(node, ..)| node.status.state == model::object::NodeState::Ready)
         .count();
     let well = services().filter(|counted| counted.problem.is_none()).count();
     // A job wants tasks only during a run.

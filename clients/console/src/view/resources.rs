@@ -1,7 +1,6 @@
 //! Secrets, configs, networks and images with the services that use them, and the files of a stack.
 
-use std::collections::BTreeMap;
-
+use client::users::ObjectUsers;
 use maud::{Html as Markup, html};
 use model::Timestamp;
 use model::access::{Rights, Role};
@@ -9,7 +8,7 @@ use model::object::Object;
 use model::spec::{ImageRef, StackSource};
 use proto::host::Image;
 
-use super::health::{CountedService, HostNames};
+use super::health::HostNames;
 use super::paging::PageQuery;
 use super::parts::{self, Tone, ago, card, cut, empty, heading, link, path, table};
 use super::volume::links;
@@ -23,17 +22,18 @@ fn with_tabs(mut page: PageParts, current: &str) -> PageParts {
     page
 }
 
-fn users(object: &Object, services: &[CountedService]) -> Markup {
-    let using = services
-        .iter()
-        .map(|counted| &counted.service.spec)
-        .filter(|spec| match object {
-            Object::Secret(secret) => spec.uses_version(secret.id),
-            Object::Config(config) => spec.task.configs().any(|used| used.id == config.id),
-            Object::Network(network) => spec.task.networks.iter().any(|used| used.network == network.id),
-            _ => false,
-        });
-    links("services", &Vec::from_iter(using.map(|spec| spec.name.clone())))
+/// The services that use an object, and those that still have one of its earlier `versions`.
+fn users(object: &Object, versions: &[Object], all: &ObjectUsers) -> Markup {
+    let is_earlier = |other: &&Object| {
+        !object.is_earlier()
+            && other.is_earlier()
+            && (other.name(), other.stack()) == (object.name(), object.stack())
+    };
+    let behind = all.of(versions.iter().filter(is_earlier).map(Object::key));
+    html! {
+        (links("services", &all.of([object.key()])))
+        @if !behind.is_empty() { div { (parts::badge(Tone::Warn, "Earlier version")) " " (links("services", &behind)) } }
+    }
 }
 
 fn stack(object: &Object) -> Markup {
@@ -69,15 +69,15 @@ fn properties(object: &Object) -> String {
     words.join(", ")
 }
 
-/// The list of secrets, configs or networks.
+/// The list of secrets, configs or networks. `objects` also has their earlier versions.
 pub(crate) fn list(
     title: &str,
-    mut objects: Vec<Object>,
-    services: &[CountedService],
+    objects: Vec<Object>,
+    all: &ObjectUsers,
     query: &PageQuery,
     now: Timestamp,
 ) -> PageParts {
-    objects.retain(|object| !object.is_earlier());
+    let (earlier, objects): (Vec<_>, Vec<_>) = objects.into_iter().partition(Object::is_earlier);
     let (list, section) = (
         query.select(objects, |object| object.name().to_owned()),
         title.to_lowercase(),
@@ -85,7 +85,7 @@ pub(crate) fn list(
     let rows = html! { @for object in &list.rows { tr {
         td { (link(&section, object.name())) }
         td { (stack(object)) }
-        td.wrap { (users(object, services)) }
+        td.wrap { (users(object, &earlier, all)) }
         td.wrap { (cut(&properties(object))) }
         td { (ago(object.meta().updated_at, now)) }
     } } };
@@ -103,8 +103,8 @@ pub(crate) fn list(
 /// The page of a secret, config or network. `title` is that of its list.
 pub(crate) fn details(
     title: &str,
-    object: &Object,
-    services: &[CountedService],
+    (object, versions): (&Object, &[Object]),
+    all: &ObjectUsers,
     rights: &Rights,
     now: Timestamp,
 ) -> Markup {
@@ -115,7 +115,7 @@ pub(crate) fn details(
     let facts = [
         ("ID", html! { span.mono { (object.key().id_text()) } }),
         ("Stack", stack(object)),
-        ("In the tasks of", users(object, services)),
+        ("In the tasks of", users(object, versions, all)),
         ("Properties", html! { (properties(object)) }),
         (
             "Options",
@@ -152,17 +152,8 @@ fn digest(text: &str) -> Markup {
 }
 
 /// The images of the services, and links to the images of each node.
-pub(crate) fn images(services: &[CountedService], hosts: &HostNames, query: &PageQuery) -> PageParts {
-    let mut users = BTreeMap::<String, Vec<String>>::new();
-    for spec in services.iter().map(|counted| &counted.service.spec) {
-        for image in spec.task.images() {
-            let names = users.entry(image.to_owned()).or_default();
-            if names.last() != Some(&spec.name) {
-                names.push(spec.name.clone());
-            }
-        }
-    }
-    let list = query.select(Vec::from_iter(users), |(image, _)| image.clone());
+pub(crate) fn images(all: &ObjectUsers, hosts: &HostNames, query: &PageQuery) -> PageParts {
+    let list = query.select(all.images(), |(image, _)| image.clone());
     let rows = html! { @for (image, users) in &list.rows { tr {
         td.mono.wrap { (cut(ImageRef::shown(image))) }
         td { @if let Some(pinned) = ImageRef::parse(image).digest { (digest(pinned)) } @else { span.muted { "not pinned" } } }

@@ -23,7 +23,7 @@ const SHOWN_AFTER_END: Duration = Duration::from_secs(5 * 60);
 /// Maximum number of slots that are shown with their names. More become squares.
 const NAMED_MAX: usize = 24;
 
-/// The card of the last rollout; empty if there is none, or it ended well some time ago.
+/// The card of the last rollout; empty if there is none, or it ended well before a stop or some time ago.
 pub(crate) fn card(
     service: &Service,
     tasks: &[Arc<Task>],
@@ -38,7 +38,7 @@ pub(crate) fn card(
     if update.state == UpdateState::Completed
         && update
             .completed_at
-            .is_none_or(|at| now.since(at) > SHOWN_AFTER_END)
+            .is_none_or(|at| service.is_stopped || now.since(at) > SHOWN_AFTER_END)
     {
         return html! {};
     }

@@ -50,6 +50,10 @@ pub(crate) fn summary(counted: &CountedService, now: Timestamp) -> Markup {
             html! { (status::replicas(counted.status, counted.tally)) span.muted { " · " (status::mode(&service.spec.mode)) } },
         ),
         (
+            "From the next start",
+            html! { @if let Some(replicas) = service.spec.mode.replicas().filter(|_| service.is_stopped) { (parts::counted(replicas, "replica")) } },
+        ),
+        (
             "Autoscaling",
             html! { @if let Some(s) = &service.scaled { (s.from) " → " (s.to) ", " (ago(s.at, now)) ": " (s.why) } },
         ),
@@ -111,7 +115,8 @@ pub(crate) fn crashes(
                 a.end href={ (path("services", &last.service_name)) "/tasks?show=all" } { "Show the tasks" }
             }
             p {
-                a href=(path("tasks", &last.id.to_string())) { (last.name()) } " ended " (ago(last.over_at(), now))
+                a href=(path("tasks", &last.id.to_string())) { (last.name()) }
+                " of revision " (last.spec_version) " (" (cut(ImageRef::shown(&last.spec.container.image))) ") ended " (ago(last.over_at(), now))
                 @if last.status.error.is_empty() { " without an error" } @else { ": " (parts::with_code(&cut(&last.status.error))) }
             }
             (log)
@@ -220,6 +225,7 @@ pub(crate) fn history(
                     strong { (revision.number) } " "
                     @if index + 1 == revisions.len() { (badge(Tone::Good, "current")) }
                     @else if revision.number == previous { (badge(Tone::Idle, "rollback target")) }
+                    @if service.failed_versions.contains(&revision.number) { " " (badge(Tone::Bad, "failed")) }
                 }
                 td { (ago(revision.origin.at, now)) }
                 td { (author(&revision.origin.by)) }

@@ -585,6 +585,12 @@ pub fn scale_services(state: &State, scales: &[(String, u32)]) -> Result<Admitte
         if let Some(scaled) = scratch.service(id).filter(|_| *replicas > 1) {
             mounts::warn(&scratch, &scaled.spec, &mut warnings);
         }
+        if service.is_stopped && *replicas > 0 {
+            warnings.push(format!(
+                "service {0} is stopped, so the number holds from its next start: `rswarm service restart {0}` starts it",
+                service.spec.name
+            ));
+        }
         keys.push(key);
     }
     Ok(Admitted {

@@ -18,6 +18,7 @@ const COMMANDS: &[(&str, &str)] = &[
     ("Watch", "events"),
     ("ScaleServices", "service scale"),
     ("RollbackService", "service rollback"),
+    ("PreviewChange", "node drain, service rollback"),
     ("RebalanceService", "service rebalance"),
     ("SteerRollout", "service pause|resume|promote|abort"),
     ("SwitchServices", "compose start|stop|restart"),

@@ -183,7 +183,7 @@ pub(super) fn must_leave(state: &State, task: &Task) -> bool {
 }
 
 /// Whether a task serves clients, and its slot may have a second task at the same time.
-fn serves(state: &State, service: &Service, task: &Task) -> bool {
+pub(crate) fn serves(state: &State, service: &Service, task: &Task) -> bool {
     let down = |n: &Arc<Node>| n.status.state == NodeState::Down;
     matches!(service.spec.mode, ServiceMode::Replicated { .. })
         && !service.spec.leaves_first(&task.spec)

@@ -65,7 +65,10 @@ impl Problems for ProblemsRpc {
             .into_iter()
             .filter_map(|(id, series)| {
                 let service = state.service(id)?;
-                sees(Object::Service(service.clone()).stack()).then(|| RecentRestarts {
+                // The crashes of a revision that runs no more say nothing about the service.
+                let still_runs = service.spec_version == series.revision
+                    || (state.tasks_of_service(id)).any(|t| t.is_live() && t.spec_version == series.revision);
+                (still_runs && sees(Object::Service(service.clone()).stack())).then(|| RecentRestarts {
                     service: service.spec.name.clone(),
                     count: series.count,
                     first_ms: series.first.0,

@@ -33,8 +33,9 @@ const CREATE: &str = "/rswarm.control.Control/Create";
 /// The call of a deploy, and of its later steps.
 pub(super) const DEPLOY: &str = "/rswarm.control.Control/DeployStack";
 /// The calls that change a spec only by going back to an earlier one.
-const ROLLBACKS: [&str; 3] = [
+const ROLLBACKS: [&str; 4] = [
     ROLLBACK_STACK,
+    "/rswarm.control.Control/PreviewChange",
     "/rswarm.control.Control/RollbackService",
     "/rswarm.control.Control/SteerRollout",
 ];

@@ -175,6 +175,8 @@ fn writes(aim: &Aim) -> Vec<Row> {
         failing("RenewCertificate", Any(Deploy), m!(c::RenewCertificateRequest { host: "shop.test" }), Code::Unknown),
         row("Update", In(Deploy), m!(c::UpdateRequest { reference: idle, spec: service }), ""),
         row("Update", All(Admin), m!(c::UpdateRequest { reference: "h3", spec: spec(c::spec::Spec::Node(m!(types::NodeSpec {}))) }), ""),
+        row("PreviewChange", In(Operate), m!(c::PreviewChangeRequest { change: c::preview_change_request::Change::Rollback(m!(c::RollbackServiceRequest { reference: idle })) }), ""),
+        row("PreviewChange", All(Admin), m!(c::PreviewChangeRequest { change: c::preview_change_request::Change::Drain("h3".into()) }), ""),
         row("RollbackService", In(Operate), m!(c::RollbackServiceRequest { reference: idle }), ""),
         row("Create", In(Deploy), m!(c::CreateRequest { spec: spec(c::spec::Spec::Config(config)) }), ""),
         row("ReplaceFile", In(Deploy), m!(c::ReplaceFileRequest { kind: Kind::Config, reference: format!("{stack}_more"), data: b"new".to_vec() }), ""),

@@ -2,9 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use client::volumes::step;
+use client::drain::VolumeDeparture;
 use model::NodeId;
-use proto::types::WorkKind;
 
 use super::work::WorkDisplay;
 use crate::client::{Client, Fail};
@@ -40,49 +39,41 @@ impl DrainedVolumes {
 
     /// Shows the progress, and returns whether a volume is moving or about to try again.
     pub(crate) async fn look(&mut self, client: &Client) -> Result<bool, Fail> {
-        let (mut steps, mut shown, mut will_retry) = (Vec::new(), None, false);
+        let (mut steps, mut shown, mut needs_node) = (Vec::new(), None, false);
         let all = client::stack::cluster_volumes(client).await?;
         self.failure = None;
         for volume in &all {
             let name = &volume.name;
             let Some(details) = &volume.details else { continue };
-            let has_left = volume.home_id != self.node;
-            if has_left && !self.at_home.contains(name) {
+            if volume.home_id != self.node && !self.at_home.contains(name) {
                 continue;
             }
             self.at_home.insert(name.clone());
-            // After a failure, an operator may have moved the volume.
-            let counts = |kind| kind == WorkKind::Drain || has_left && kind == WorkKind::Move;
-            let last = details.outcomes.iter().rfind(|outcome| counts(outcome.kind()));
-            if let Some(step) = details
-                .handover
-                .as_ref()
-                .and_then(|handover| step(details, handover.number))
-            {
-                steps.push(format!("{name}: {step}"));
-                shown = shown.or(details.progress.is_some().then_some(details));
-            } else if let Some(failure) =
-                last.filter(|last| !last.error.is_empty() && !volume.services.is_empty())
-            {
-                // Without a node, no node could take the volume.
-                will_retry |= !failure.node.is_empty() && !volume.is_blocked && !has_left;
-                let text = format!("volume {name} did not move: {}", failure.error);
-                if self.told.insert(text.clone()) {
-                    self.suspend(|| render::warn(&text));
+            let departure = VolumeDeparture::of(volume, &self.node);
+            needs_node |= departure.needs_node();
+            match departure {
+                VolumeDeparture::Moves(step) => {
+                    steps.push(format!("{name}: {step}"));
+                    shown = shown.or(details.progress.is_some().then_some(details));
                 }
-                self.failure = Some(text);
-            } else if has_left && !details.is_taken && !details.is_lost {
-                steps.push(format!("{name}: waiting for {} to take over", volume.home));
-            } else if has_left && self.told.insert(name.clone()) {
-                self.suspend(|| render::progress(&format!("{name}: moved to {}", volume.home)));
-                if !details.move_warning.is_empty() {
-                    self.suspend(|| render::warn(&details.move_warning));
+                VolumeDeparture::Failed { text, .. } => {
+                    if self.told.insert(text.clone()) {
+                        self.suspend(|| render::warn(&text));
+                    }
+                    self.failure = Some(text);
                 }
+                VolumeDeparture::Moved if self.told.insert(name.clone()) => {
+                    self.suspend(|| render::progress(&format!("{name}: moved to {}", volume.home)));
+                    if !details.move_warning.is_empty() {
+                        self.suspend(|| render::warn(&details.move_warning));
+                    }
+                }
+                VolumeDeparture::Moved | VolumeDeparture::Stays => {}
             }
         }
         if !steps.is_empty() {
             self.display.show(steps.join("; "), shown);
         }
-        Ok(will_retry || !steps.is_empty())
+        Ok(needs_node)
     }
 }

@@ -89,6 +89,9 @@ pub fn replace_file(
         manual_files::record(&mut scratch, new);
     }
     let changes = update_users(state, &mut scratch, request, (&old, new), now, &mut warnings)?;
+    if new == old.key() && changes.iter().all(|own| own.verdict == StackVerdict::Unchanged) {
+        warnings.insert(0, format!("{what} had this content already, so no task restarts"));
+    }
     // Only now, because hooks restart with their dependencies in a change that has a cause.
     scratch.occasion.cause = Some(crate::state::returning_files::replacement_cause(kind));
     if request.data.is_none() {

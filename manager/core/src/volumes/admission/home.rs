@@ -11,6 +11,7 @@ use model::volume_duty::FolderState;
 use model::{Bytes, NodeId};
 
 use crate::decision::{Admitted, Refusal, RefusalKind};
+use crate::orchestrate;
 use crate::schedule::{filter, path_homes};
 use crate::state::volumes::{self, host_name};
 use crate::state::{Kind, Scratch, State, has_replication, members, volume_id};
@@ -43,7 +44,7 @@ fn left_paths(state: &State, task: &Task) -> Option<String> {
     })
 }
 
-/// Tells what a drain means for the services that have volumes, paths or devices on the node, or fit no other one.
+/// Tells what a drain means for the services that have volumes, paths or devices on the node, or fit no other active one.
 pub fn drain_warnings(state: &State, node: NodeId, order: UpdateOrder) -> Vec<String> {
     let (host, reports) = (host_name(state, node), VolumeReports::new(state.time()));
     let is_here = |name: &String| state.volume(name).is_some_and(|v| v.home == Some(node));
@@ -71,14 +72,17 @@ pub fn drain_warnings(state: &State, node: NodeId, order: UpdateOrder) -> Vec<St
             task.spec.host_paths().join(", "),
             path_homes::of_task(state, task),
         );
-        // Attachments and one-off commands belong to their node, and all services of a single host do.
+        // Attachments and one-off commands belong to their node.
         let is_lasting = state.service(task.service).is_some_and(|own| {
             own.spec.one_off_of().is_none() && !own.spec.labels.contains_key(model::spec::ATTACHMENT_LABEL)
         });
         if is_replica
-            && (!paths.is_empty() || (is_lasting && state.node_count() > 1))
+            && (!paths.is_empty() || is_lasting)
             && !state.nodes().any(|n| {
-                n.id != node && filter::suits(n, &task.spec) && needs.iter().all(|need| need.allows(n))
+                n.id != node
+                    && filter::takes(n)
+                    && filter::suits(n, &task.spec)
+                    && needs.iter().all(|need| need.allows(n))
             })
         {
             let why = if paths.is_empty() {
@@ -86,9 +90,16 @@ pub fn drain_warnings(state: &State, node: NodeId, order: UpdateOrder) -> Vec<St
             } else {
                 format!(", which has {paths:.200}")
             };
-            return Some(format!(
-                "service {service} can run only on {host}{why}: when the drain stops it, it waits for `rswarm node update --availability active {host}`"
-            ));
+            let stays = order == UpdateOrder::StartFirst
+                && (state.service(task.service)).is_some_and(|own| orchestrate::serves(state, own, task));
+            let effect = if stays {
+                "its task runs on there, so the drain ends only at a deadline, which stops it".to_owned()
+            } else {
+                format!(
+                    "when the drain stops it, it waits for `rswarm node update --availability active {host}`"
+                )
+            };
+            return Some(format!("service {service} can run only on {host}{why}: {effect}"));
         }
         // The user has not chosen that this volume stays behind.
         let (name, _) = volumes::of_task(task).find(|(name, v)| {
@@ -122,13 +133,16 @@ pub fn drain_warnings(state: &State, node: NodeId, order: UpdateOrder) -> Vec<St
         })
     };
     let mut all = BTreeSet::new();
-    for task in state.tasks_of_node(node).filter(|t| t.is_live()) {
-        if all.len() < NAMED_MAX {
-            all.extend(warning(task));
-            all.extend(left_paths(state, task));
-            all.extend(crowding(task));
-        }
+    let mut tasks = state.tasks_of_node(node).filter(|t| t.is_live());
+    while all.len() < NAMED_MAX
+        && let Some(task) = tasks.next()
+    {
+        all.extend(warning(task));
+        all.extend(left_paths(state, task));
+        all.extend(crowding(task));
     }
+    let rest =
+        (tasks.next()).map(|_| format!("further tasks were not checked: `rswarm node ps {host}` lists them"));
     let is_unused = |name: &&str| volumes::tasks_on_node_with(state, node, name).all(|task| !task.is_live());
     let unused = Vec::from_iter(
         with_data_on(state, node)
@@ -139,7 +153,7 @@ pub fn drain_warnings(state: &State, node: NodeId, order: UpdateOrder) -> Vec<St
     all.extend((!unused.is_empty()).then(|| {
         format!("no task uses these volumes now, so they may stay on {host}: {}: `rswarm volume move NAME` moves one", unused.join(", "))
     }));
-    all.into_iter().collect()
+    all.into_iter().chain(rest).collect()
 }
 
 fn with_data_on(state: &State, node: NodeId) -> impl Iterator<Item = &Arc<Volume>> {

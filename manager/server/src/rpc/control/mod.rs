@@ -9,6 +9,7 @@ pub(crate) mod follower;
 mod host_paths;
 mod image_pins;
 pub(crate) mod old_state;
+mod preview;
 mod reads;
 mod replacements;
 mod results;
@@ -429,6 +430,13 @@ impl Control for ControlRpc {
             })
             .await?;
         Ok(updated(written))
+    }
+
+    async fn preview_change(
+        &self,
+        request: Request<wire::PreviewChangeRequest>,
+    ) -> RpcResult<wire::PreviewChangeReply> {
+        preview::change(&self.manager, request).await
     }
 
     async fn rebalance_service(

@@ -36,7 +36,10 @@ pub(super) async fn file(
         admit::replace_file(state, &replacement, now, ids)
     });
     let (admitted, version) = written.await?;
+    let unchanged =
+        (admitted.changes.iter()).filter(|change| change.verdict == admit::StackVerdict::Unchanged);
     Ok(Response::new(wire::ReplaceFileReply {
+        unchanged: unchanged.map(|change| change.name.clone()).collect(),
         version,
         decided_at_ms: admitted.decided_at.0,
         services: admitted.changes.into_iter().map(|change| change.name).collect(),
