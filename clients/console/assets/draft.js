@@ -1,49 +1,55 @@
-// Keeps the draft of the deploy page in its tab, so that it survives the end of a login. Every page loads this script.
+// Keeps the drafts of the editor in its tab, one for each address, so that they survive the end of a login. Every page loads this script.
 
-const KEY = "rswarm-draft";
+const KEY = "rswarm-drafts";
 /** All tabs share the time of the last logout under this key. */
 const LOGOUT_KEY = "rswarm-logout";
 /** A draft is dropped this many milliseconds after its last change. */
 const AGE_MAX = 24 * 3600 * 1000;
+/** Maximum number of drafts. A browser gives a tab about 5 MiB, and a draft may have a tenth of that. */
+const DRAFTS_MAX = 8;
 /** Empty: the page does not know its visitor. */
 const owner = document.querySelector("[data-owner]")?.getAttribute("data-owner") ?? "";
+const page = location.pathname + location.search;
 
-/** @typedef {{page: string, fields: Record<string, string>, isApplied: boolean}} Draft */
+/** @typedef {{page: string, owner: string, at: number, fields: Record<string, string>}} Draft */
 
 /**
- * Replaces the draft of this tab, and returns whether the browser has allowed it.
- * @param {Draft | null} draft
+ * Deletes the drafts that have ended, changes the others, and returns them, oldest first. Returns nothing if the browser forbids it.
+ * @param {(drafts: Draft[]) => Draft[]} edit
  */
-export function keep(draft) {
+function update(edit) {
   try {
-    sessionStorage.removeItem(KEY);
-    if (draft) sessionStorage.setItem(KEY, JSON.stringify({ draft, owner, at: Date.now() }));
-    return true;
+    /** @type {Draft[]} */
+    const stored = JSON.parse(sessionStorage.getItem(KEY) ?? "[]");
+    const oldest = Math.max(Date.now() - AGE_MAX, Number(localStorage.getItem(LOGOUT_KEY)));
+    const drafts = edit(stored.filter((draft) => draft.at > oldest && (!owner || owner === draft.owner))).slice(-DRAFTS_MAX);
+    sessionStorage.setItem(KEY, JSON.stringify(drafts));
+    return drafts;
   } catch {
-    return false;
+    return undefined;
   }
 }
 
-/** @returns {Draft | null} */
-function read() {
-  try {
-    if (!owner && location.pathname === "/logout") {
-      keep(null);
-      localStorage.setItem(LOGOUT_KEY, String(Date.now()));
-    }
-    const { draft, owner: author, at } = JSON.parse(sessionStorage.getItem(KEY) ?? "");
-    // Only a deploy that has succeeded leads to the page of its stack.
-    const isDeployed = draft.isApplied && location.pathname.startsWith("/stacks/");
-    const isLoggedOut = at <= Number(localStorage.getItem(LOGOUT_KEY));
-    if (isDeployed || isLoggedOut || Date.now() - at > AGE_MAX || (owner && owner !== author)) keep(null);
-    else if (owner) return draft;
-  } catch {
-    // The tab has no draft, or no storage.
-  }
-  return null;
+/**
+ * Replaces or deletes the draft of this page, and returns whether the browser has allowed it.
+ * @param {Record<string, string> | null} fields
+ */
+export function keep(fields) {
+  const own = fields ? [{ page, owner, at: Date.now(), fields }] : [];
+  return update((drafts) => [...drafts.filter((draft) => draft.page !== page), ...own]) !== undefined;
 }
 
-window.addEventListener("storage", (event) => event.key === LOGOUT_KEY && keep(null));
+/** Returns the fields of the visitor's draft for this page. */
+export function kept() {
+  return update((drafts) => drafts)?.find((draft) => draft.page === page && draft.owner === owner)?.fields;
+}
 
-/** The visitor's draft at the time when the page was loaded. */
-export const kept = read();
+if (!owner && location.pathname === "/logout") {
+  update(() => {
+    localStorage.setItem(LOGOUT_KEY, String(Date.now()));
+    return [];
+  });
+}
+update((drafts) => drafts);
+window.addEventListener("storage", (event) => event.key === LOGOUT_KEY && update(() => []));
+document.addEventListener("form-done", () => keep(null));

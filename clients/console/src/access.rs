@@ -80,11 +80,11 @@ async fn issue(visit: &Visit, is_invitation: bool, fields: &FormFields) -> Resul
     Ok(visit.daemon.tokens().create_token(request).await?.into_inner())
 }
 
-/// The secret is only in this response, which no cache keeps.
+/// The secret is only in this response, which no cache keeps. A double click gets it again, and makes no second token.
 async fn create(visit: Visit, is_invitation: bool, fields: FormFields) -> Response {
     let (status, content) = match issue(&visit, is_invitation, &fields).await {
         Ok(new) => (
-            StatusCode::OK,
+            StatusCode::CREATED,
             view::issued(is_invitation, &fields, &new, client::time::now()),
         ),
         Err(error) => (error.status, view::order(is_invitation, &fields, &error.message)),

@@ -15,6 +15,7 @@ const FILES: &[(&str, &str)] = &[
     ("console.js", include_str!("../assets/console.js")),
     ("deploy.js", include_str!("../assets/deploy.js")),
     ("draft.js", include_str!("../assets/draft.js")),
+    ("forms.js", include_str!("../assets/forms.js")),
     ("logs.js", include_str!("../assets/logs.js")),
     ("styled.js", include_str!("../assets/styled.js")),
     ("terminal.js", include_str!("../assets/terminal.js")),

@@ -43,7 +43,8 @@ pub(crate) fn routes() -> Router {
 async fn open(visit: Visit, Query(query): Query<DeployQuery>) -> Result<Html<String>, PageError> {
     needs_role(&visit)?;
     let Some(name) = query.stack else {
-        return Ok(page(&visit, form::editor(&StackDraft::default(), false)));
+        let draft = StackDraft::default();
+        return Ok(page(&visit, &draft, form::editor(&draft, false)));
     };
     let stack = OpenedStack::read(&visit.daemon, &name, (FOLDER, FILE)).await?;
     let (source, texts) = (&stack.source, FormTexts::of(&stack.source));
@@ -68,6 +69,7 @@ async fn open(visit: Visit, Query(query): Query<DeployQuery>) -> Result<Html<Str
     let following = following(&visit, &draft.name).await;
     Ok(page(
         &visit,
+        &draft,
         html! { (following) p.muted { (note) } (form::editor(&draft, false)) },
     ))
 }

@@ -1,5 +1,6 @@
 //! The fields of a small form or of a query.
 
+use axum::body::{Body, Bytes};
 use axum::extract::{FromRequest, Request};
 use axum::http::{Method, StatusCode};
 
@@ -7,6 +8,16 @@ use crate::error::PageError;
 
 /// Maximum size of a form, in bytes. The largest one names some hundred services of a stack.
 const FORM_MAX: usize = 16 << 10;
+/// Maximum size of the largest form, which has the content of a config, in bytes. A browser sends six for the end of a line.
+pub(crate) const LARGEST_FORM_MAX: usize = 6 * model::spec::CONFIG_MAX + 1024;
+
+/// Reads a body of at most `limit` bytes.
+pub(crate) async fn read_body(body: Body, limit: usize) -> Result<Bytes, PageError> {
+    axum::body::to_bytes(body, limit).await.map_err(|_| {
+        let message = "The form is too large, so nothing was changed.";
+        PageError::new(StatusCode::PAYLOAD_TOO_LARGE, message)
+    })
+}
 
 /// The fields in the body of a POST request, or in the query of another request.
 pub(crate) struct FormFields(Vec<(String, String)>);
@@ -19,14 +30,7 @@ impl FormFields {
 
     /// Reads a body of at most `limit` bytes.
     pub(crate) async fn of_body(request: Request, limit: usize) -> Result<Self, PageError> {
-        let body = axum::body::to_bytes(request.into_body(), limit).await;
-        let too_large = |_| {
-            PageError::new(
-                StatusCode::PAYLOAD_TOO_LARGE,
-                "The form is too large, so nothing was changed.",
-            )
-        };
-        Ok(Self::parse(&body.map_err(too_large)?))
+        Ok(Self::parse(&read_body(request.into_body(), limit).await?))
     }
 
     /// Whether one of the fields with this name has this value.

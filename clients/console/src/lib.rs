@@ -12,6 +12,7 @@ mod guard;
 mod live;
 mod receipts;
 mod routes;
+mod submissions;
 mod view;
 mod visit;
 

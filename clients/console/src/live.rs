@@ -264,10 +264,14 @@ async fn send_updates(
     send: &mpsc::Sender<Result<Event, Infallible>>,
 ) {
     let (mut wait, mut earlier) = (RETRY, Vec::<RenderedPart>::new());
+    let mut visit = visit.clone();
     loop {
         let _ = timeout(wait, changed.notified()).await;
+        if visit.unknown.is_some() {
+            visit.identify().await;
+        }
         let began = Instant::now();
-        let (status, mut parts) = make(visit, render).await;
+        let (status, mut parts) = make(&visit, render).await;
         if parts.first().is_some_and(|part| part.id == OUTAGE) {
             parts.extend(earlier.into_iter().filter(|part| part.id != OUTAGE));
         }

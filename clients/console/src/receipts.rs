@@ -5,29 +5,53 @@ use std::collections::VecDeque;
 use maud::Html as Markup;
 use parking_lot::Mutex;
 
-/// Maximum number of results that wait. A browser fetches its result at once, so only those of scripts are dropped.
+/// Maximum number of results. A browser fetches its result at once, so only those of scripts are dropped.
 const RECEIPTS_MAX: usize = 256;
 
-/// Each result with the key of its login and the path of its page, oldest first.
-static RECEIPTS: Mutex<VecDeque<([u8; 32], String, Markup)>> = Mutex::new(VecDeque::new());
+/// The last result of each login, oldest first.
+static RECEIPTS: Mutex<VecDeque<Receipt>> = Mutex::new(VecDeque::new());
+
+struct Receipt {
+    login: [u8; 32],
+    /// The path of the page that shows the result.
+    path: String,
+    result: Markup,
+    is_shown: bool,
+}
 
 /// Keeps a result in place of the earlier one of this login.
 pub(crate) fn keep(login: [u8; 32], path: &str, result: Markup) {
     let mut receipts = RECEIPTS.lock();
-    receipts.retain(|(key, ..)| *key != login);
+    receipts.retain(|own| own.login != login);
     if receipts.len() == RECEIPTS_MAX {
         receipts.pop_front();
     }
-    receipts.push_back((login, path.into(), result));
+    receipts.push_back(Receipt {
+        login,
+        path: path.into(),
+        result,
+        is_shown: false,
+    });
 }
 
-/// Removes and returns the result that waits for this login at this page.
+/// Returns the result that waits for this login at this page, and marks it as shown.
 pub(crate) fn take(login: [u8; 32], path: &str) -> Option<Markup> {
     let mut receipts = RECEIPTS.lock();
-    let found = receipts
-        .iter()
-        .position(|(key, page, _)| *key == login && page == path)?;
-    receipts.remove(found).map(|(.., result)| result)
+    let found = (receipts.iter_mut()).find(|own| own.login == login && own.path == path && !own.is_shown)?;
+    found.is_shown = true;
+    Some(found.result.clone())
+}
+
+/// Lets the result of a form that was sent twice wait again. The browser may have dropped the page that showed it.
+pub(crate) fn show_again(login: [u8; 32]) {
+    if let Some(own) = RECEIPTS.lock().iter_mut().find(|own| own.login == login) {
+        own.is_shown = false;
+    }
+}
+
+/// Drops the result that was shown, because the login sends a new form.
+pub(crate) fn forget_shown(login: [u8; 32]) {
+    RECEIPTS.lock().retain(|own| own.login != login || !own.is_shown);
 }
 
 #[cfg(test)]
@@ -41,5 +65,10 @@ mod tests {
         let taken = |number, path| take(login(number), path).map(Markup::into_string);
         assert_eq!((taken(0, "/a"), taken(9, "/b")), (None, None));
         assert_eq!((taken(9, "/a"), taken(9, "/a")), (Some("9".into()), None));
+        show_again(login(9));
+        assert_eq!(taken(9, "/a"), Some("9".into()));
+        forget_shown(login(9));
+        show_again(login(9));
+        assert_eq!(taken(9, "/a"), None);
     }
 }

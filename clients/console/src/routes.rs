@@ -17,4 +17,5 @@ pub(crate) fn pages() -> Router {
         .merge(crate::terminal::routes())
         .merge(crate::deploy_page::routes())
         .fallback(async || PageError::not_found("The console has no page at this address."))
+        .layer(axum::middleware::from_fn(crate::submissions::once))
 }

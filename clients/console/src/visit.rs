@@ -2,9 +2,8 @@
 
 use axum::extract::FromRequestParts;
 use axum::http::{StatusCode, request::Parts};
-use model::access::Rights;
+use model::access::{Rights, Role};
 use proto::control::WhoAmIRequest;
-use tonic::Code;
 
 use crate::error::PageError;
 
@@ -35,6 +34,8 @@ pub(crate) struct Visit {
     pub(crate) draft_owner: String,
     /// They decide only which links and buttons a page offers. The daemon decides about each call.
     pub(crate) rights: Rights,
+    /// Why the daemon has not told the name and the rights. They are empty then, which says nothing about the visitor.
+    pub(crate) unknown: Option<PageError>,
     /// Present if the request asks for the changes of the page; see [`LIVE_HEADER`].
     pub(crate) shown_parts: Option<String>,
     /// Whether the request has the extension [`HasSession`].
@@ -43,44 +44,73 @@ pub(crate) struct Visit {
     pub(crate) receipt: Option<maud::Html>,
 }
 
+impl Visit {
+    /// Asks the daemon who the visitor is. An error stays in [`Self::unknown`].
+    pub(crate) async fn identify(&mut self) {
+        let answer = self.daemon.tokens().who_am_i(WhoAmIRequest {}).await;
+        let identity = match answer {
+            Ok(identity) => identity.into_inner(),
+            Err(status) => {
+                self.unknown = Some(status.into());
+                return;
+            }
+        };
+        // The successor of a created token has another name.
+        let is_person = identity.kind() != proto::types::TokenKind::Created;
+        let person = if is_person { identity.name.as_str() } else { "" };
+        self.draft_owner = format!("{person}/{}", identity.grants.join(","));
+        let grants = identity.grants.iter().filter_map(|grant| grant.parse().ok());
+        self.rights = Rights(grants.collect());
+        (self.name, self.unknown) = (identity.name, None);
+    }
+
+    /// Refuses a page to a visitor who has `role` in no stack. `what` begins the message, such as `A deploy`.
+    ///
+    /// # Errors
+    /// The role is missing, or the daemon has not told the roles.
+    pub(crate) fn needs(&self, role: Role, what: &str) -> Result<(), PageError> {
+        if self.rights.strongest() >= Some(role) {
+            return Ok(());
+        }
+        let message = format!(
+            "{what} needs the role {}. An administrator can grant it.",
+            role.as_str()
+        );
+        Err((self.unknown.clone()).unwrap_or_else(|| PageError::new(StatusCode::FORBIDDEN, message)))
+    }
+}
+
 impl<S: Sync> FromRequestParts<S> for Visit {
     type Rejection = PageError;
 
     async fn from_request_parts(request: &mut Parts, _: &S) -> Result<Self, PageError> {
+        // The layer for forms has asked already.
+        if let Some(visit) = request.extensions.remove::<Self>() {
+            return Ok(visit);
+        }
         let (daemon, LoginKey(key)) = (request.extensions.get::<Daemon>().cloned())
             .zip(request.extensions.get().copied())
             .ok_or_else(|| PageError::new(StatusCode::UNAUTHORIZED, "Log in to see this page."))?;
-        let mut draft_owner = String::new();
-        let (name, rights) = match daemon.tokens().who_am_i(WhoAmIRequest {}).await {
-            Ok(identity) => {
-                let identity = identity.into_inner();
-                // The successor of a created token has another name.
-                let is_person = identity.kind() != proto::types::TokenKind::Created;
-                draft_owner = format!(
-                    "{}/{}",
-                    if is_person { identity.name.as_str() } else { "" },
-                    identity.grants.join(",")
-                );
-                let grants = identity.grants.iter().filter_map(|grant| grant.parse().ok());
-                (identity.name, Rights(grants.collect()))
-            }
-            Err(status) if status.code() == Code::Unauthenticated => return Err(status.into()),
-            // The calls of the page meet the same trouble, and the page explains it.
-            Err(_) => Default::default(),
-        };
         let shown_parts = request.headers.get(LIVE_HEADER);
-        Ok(Self {
+        let mut visit = Self {
             daemon,
             key,
-            name,
-            draft_owner,
-            rights,
+            name: String::new(),
+            draft_owner: String::new(),
+            rights: Rights::default(),
+            unknown: None,
             has_session: request.extensions.get::<HasSession>().is_some(),
             receipt: (shown_parts.is_none())
                 .then(|| crate::receipts::take(key, request.uri.path()))
                 .flatten(),
             shown_parts: shown_parts.map(|parts| parts.to_str().unwrap_or_default().to_owned()),
-        })
+        };
+        visit.identify().await;
+        // The calls of the page meet any other trouble too, and the page explains it.
+        let ended = visit
+            .unknown
+            .take_if(|error| error.status == StatusCode::UNAUTHORIZED);
+        ended.map_or(Ok(visit), Err)
     }
 }
 
@@ -94,6 +124,7 @@ impl Visit {
             name: "ada".into(),
             draft_owner: String::new(),
             rights: Rights(grants.iter().map(|grant| grant.parse().unwrap()).collect()),
+            unknown: None,
             shown_parts: None,
             has_session: false,
             receipt: None,

@@ -231,7 +231,8 @@ fn settings_change_and_objects_go(bed: &Bed, ada: &Person, root: &Person) -> Out
         "The update of lone has begun",
     )?;
     contains(&bed.ok(1, "service inspect lone")?, "KEY=other")?;
-    root.sends("/services/lone/change", &confirmed, " 409 ")?;
+    root.sends("/services/lone/change", &confirmed, "has begun")?;
+    root.sends("/services/lone/change", &format!("{confirmed}&other"), " 409 ")?;
 
     ada.sends("/stacks/shop/remove", "confirm=shop", " 403 ")?;
     for (path, name) in [("/services/lone/remove", "lone"), ("/stacks/blog/remove", "blog")] {

@@ -7,7 +7,7 @@ use model::access::Role;
 use tokio::sync::Semaphore;
 
 use super::form;
-use super::steps::{DraftOutcome, StackDraft};
+use super::steps::{DraftOutcome, StackDraft, as_typed};
 use crate::error::PageError;
 use crate::view::layout::{self, Section};
 use crate::view::parts::{self, Tone};
@@ -16,18 +16,22 @@ use crate::visit::Visit;
 /// Maximum number of files that are read at the same time. Each has a thread.
 static READERS: Semaphore = Semaphore::const_new(4);
 
-pub(super) fn page(visit: &Visit, content: Markup) -> Html<String> {
+pub(super) fn page(visit: &Visit, draft: &StackDraft, content: Markup) -> Html<String> {
+    if draft.opened.is_some() {
+        let (title, back) = (
+            format!("Edit: {}", parts::cut(&draft.name)),
+            parts::path("stacks", &draft.name),
+        );
+        let content = html! { (parts::heading(&[(&draft.name, &back)], &title, html! {})) (content) };
+        return layout::page(visit, Section::Stacks, &title, content);
+    }
     let content = html! { (parts::heading(&[], "Deploy a stack", html! {})) (content) };
     layout::page(visit, Section::Deploy, "Deploy", content)
 }
 
 /// Spares the console the work for a file that the daemon would refuse.
 pub(super) fn needs_role(visit: &Visit) -> Result<(), PageError> {
-    if visit.rights.strongest() >= Some(Role::Deploy) {
-        return Ok(());
-    }
-    let message = "A deploy needs the role deploy for its stack. An administrator can grant it.";
-    Err(PageError::new(StatusCode::FORBIDDEN, message))
+    visit.needs(Role::Deploy, "A deploy")
 }
 
 /// The warning for a stack that follows a repository.
@@ -90,9 +94,9 @@ pub(super) async fn respond(visit: &Visit, draft: StackDraft) -> Result<Response
     let following = following(visit, &draft.name).await;
     let content = html! {
         (following)
-        @for warning in &warnings { (parts::notice(Tone::Warn, parts::sentence(warning))) }
+        @for warning in &warnings { (parts::notice(Tone::Warn, parts::sentence(&as_typed(warning)))) }
         (answer)
         (form::editor(&draft, true))
     };
-    Ok((status, page(visit, content)).into_response())
+    Ok((status, page(visit, &draft, content)).into_response())
 }

@@ -4,7 +4,7 @@ use client::stack::ShownPlan;
 use deploy::Problem;
 use maud::{Html as Markup, html};
 
-use super::steps::{DraftError, FILE, StackDraft};
+use super::steps::{DraftError, FILE, StackDraft, as_typed};
 use super::texts::VARIABLES;
 use crate::view::parts::{self, Tone};
 
@@ -12,7 +12,7 @@ use crate::view::parts::{self, Tone};
 pub(super) const TEXTS_MAX: usize = 512 << 10;
 const EXAMPLE: &str = "services:\n  web:\n    image: nginx:${VERSION}\n    deploy:\n      replicas: 2";
 
-/// The path of a draft's page. A login returns to it.
+/// The path to which the forms of a draft go. A login returns to it.
 fn action(draft: &StackDraft) -> String {
     let stack = if draft.opened.is_some() {
         draft.name.as_str()
@@ -119,7 +119,7 @@ pub(super) fn failure(draft: &StackDraft, error: &DraftError) -> Markup {
     match error {
         DraftError::Refused(why) => parts::notice(
             Tone::Bad,
-            html! { #deploy-refusal role="alert" { (parts::sentence(why)) } },
+            html! { #deploy-refusal role="alert" { (parts::sentence(&as_typed(why))) } },
         ),
         DraftError::Problems(problems) => parts::card(
             &format!(
@@ -151,14 +151,14 @@ fn problem(draft: &StackDraft, problem: &Problem) -> Markup {
     html! {
         @if let Some(field) = field.filter(|_| problem.line > 0) {
             button type="button" data-field=(field) data-line=(problem.line) data-column=(problem.column) {
-                (problem.file) ":" (problem.line) ":" (problem.column)
+                (as_typed(&problem.file)) ":" (problem.line) ":" (problem.column)
             }
         } @else {
-            code { (parts::cut(&problem.file)) }
+            code { (parts::cut(&as_typed(&problem.file))) }
         }
         span {
             @if !problem.path.is_empty() { code { (parts::cut(&problem.path)) } " " }
-            (parts::sentence(&problem.message))
+            (parts::sentence(&as_typed(&problem.message)))
         }
     }
 }

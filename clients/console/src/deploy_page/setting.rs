@@ -11,7 +11,7 @@ use model::object::{FOLLOW_IMAGE_LABEL, Object, Service};
 use model::spec::{ImageRef, ServiceSpec};
 
 use super::answer::{self, following, needs_role};
-use super::steps::{FILE, FOLDER, StackDraft};
+use super::steps::{FILE, FOLDER, StackDraft, as_typed};
 use super::texts::FormTexts;
 use crate::error::PageError;
 use crate::form::FormFields;
@@ -103,6 +103,7 @@ pub(super) async fn submit(
         Ok(response) => return Ok(response),
         Err(error) => error,
     };
+    let error = PageError::new(error.status, as_typed(&error.message));
     let content = html! { (crate::actions::failure(&error)) (forms(&service, Some(&setting))) };
     Ok((error.status, page(&visit, &service, content).await).into_response())
 }

@@ -17,6 +17,7 @@ use proto::host::{BuildOptions, ImageEvent, RegistryAuth};
 use tonic::Status;
 
 use super::texts::{FormTexts, VARIABLES, as_in_field};
+use crate::error::PageError;
 
 /// Name of a file that has none, in problems and in the command.
 pub(super) const FILE: &str = "stack.yml";
@@ -25,6 +26,14 @@ pub(super) const FOLDER: &str = "/(browser)/files/stack";
 /// All relative paths begin so, also those that lead to the parents of the folder.
 const ROOT: &str = "/(browser)";
 const NO_FILES: &str = "a file from the browser has no other files beside it: put the content into this file or into a variable, or deploy with the command line";
+
+/// Takes [`FOLDER`] out of the paths in a message, because the visitor has never seen it.
+pub(super) fn as_typed(message: &str) -> String {
+    let folders = [(FOLDER, "."), ("/(browser)/files", ".."), (ROOT, "../..")];
+    (folders.iter()).fold(message.to_owned(), |text, (folder, typed)| {
+        text.replace(folder, typed)
+    })
+}
 
 /// The fields of the form.
 #[derive(Debug, Default, Clone)]
@@ -62,7 +71,7 @@ impl From<StackError> for DraftError {
 
 impl From<Status> for DraftError {
     fn from(status: Status) -> Self {
-        Self::Refused(status.message().to_owned())
+        Self::Refused(PageError::from(status).message)
     }
 }
 

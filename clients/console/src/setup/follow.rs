@@ -43,7 +43,7 @@ fn page(visit: &Visit, fields: &FormFields, error: Option<&PageError>) -> Respon
         }
         label.field {
             "Token, USER:PASSWORD or private ssh key"
-            @if !fields.get("credential").is_empty() { " (enter it again)" }
+            @if !fields.get("credential").is_empty() { noscript { " (enter it again)" } }
             textarea.mono name="credential" rows="2" placeholder="none: the repository is public" autocomplete="off" autocapitalize="off" spellcheck="false" {}
         }
         (text_field(fields, "secret", "Or the name of a secret that has it", "none"))
@@ -65,12 +65,7 @@ fn page(visit: &Visit, fields: &FormFields, error: Option<&PageError>) -> Respon
 }
 
 pub(super) async fn show(visit: Visit, query: FormFields) -> Result<Response, PageError> {
-    if visit.rights.strongest() < Some(Role::Deploy) {
-        return Err(PageError::new(
-            StatusCode::FORBIDDEN,
-            "You need the role deploy to follow a repository.",
-        ));
-    }
+    visit.needs(Role::Deploy, "Following a repository")?;
     Ok(page(&visit, &super::stack_of(&query), None))
 }
 

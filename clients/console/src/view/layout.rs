@@ -62,6 +62,7 @@ pub(crate) fn page(visit: &Visit, section: Section, title: &str, content: Markup
             @if let Some(receipt) = &visit.receipt { (receipt) }
             (content)
         }
+        (parts::script("forms.js"))
     };
     document(title, "framed", body)
 }
