@@ -423,6 +423,31 @@ fn a_repeated_update_tries_a_failed_rollout_again() {
 }
 
 #[test]
+fn a_resumed_rollout_tries_a_slot_again_that_has_ended_for_good() {
+    for (canary, is_repeated) in [(0, false), (0, true), (1, false)] {
+        let mut web = spec("a", 2);
+        (web.update.order, web.update.canary) = (UpdateOrder::StopFirst, canary);
+        web.task.restart.condition = model::spec::RestartCondition::None;
+        let mut sim = with(1, web);
+        for attempts in 1..=3 {
+            if attempts == 1 || is_repeated {
+                sim.update(image("crash"));
+            } else {
+                steer(&mut sim, Steer::Resume);
+            }
+            sim.run(30);
+            let tasks = sim.tasks("web");
+            let tried = tasks.iter().filter(|t| t.spec.container.image == "crash");
+            assert_eq!(
+                (sim.rollout(), sim.images(), tried.count()),
+                (Some(UpdateState::Paused), vec!["a"], attempts),
+                "{canary} {is_repeated}"
+            );
+        }
+    }
+}
+
+#[test]
 fn a_resumed_update_does_not_end_between_two_tries_of_its_task() {
     let mut web = spec("a", 1);
     web.update.order = UpdateOrder::StopFirst;

@@ -18,7 +18,7 @@ use std::sync::Arc;
 
 use model::compose_names::{CONTAINER_NAME_LABEL, name_labels};
 use model::ids::IdSource;
-use model::object::{Endpoint, Key, Meta, NodeState, Object, Service, Task};
+use model::object::{Endpoint, Key, Meta, NodeState, Object, Service};
 use model::spec::{
     FailureAction, FoundPaths, Mount, MountKind, OnDisconnect, PortSpec, PublishMode, REPLICAS_MAX, Route,
     ServiceMode, ServiceSpec, UpdateOrder, is_local_driver, volume_mount,
@@ -316,9 +316,7 @@ pub fn update_service_with(
     if is_same && service.repeated_version != version {
         scratch.edit_service(id, |s| s.repeated_version = version);
     }
-    // A resumed rollout would pass over a slot that has ended for good, and take down the next one.
-    let is_filled = |task: &Arc<Task>| state.tasks_of_slot(id, task.slot).any(|own| own.is_live());
-    if is_same && state.tasks_of_service(id).all(is_filled) {
+    if is_same {
         resume_after_failure(&mut scratch, service, now, &mut warnings);
     }
     paths::settle_one(state, &mut scratch, found, id, &mut warnings)?;

@@ -7,7 +7,7 @@ use model::Timestamp;
 use model::object::{Service, SlotKey, Task, UpdateStatus};
 use model::spec::FailureAction;
 
-use super::restart::ended_by_itself;
+use super::restart::{Restart, ended_by_itself, restart_after};
 use super::{SlotTasks, by_slot};
 use crate::state::{State, volumes};
 
@@ -35,8 +35,21 @@ pub(super) fn is_attempt(service: &Service, since: Timestamp, task: &Task) -> bo
     of_rollout(service, task) && (task.meta.created_at >= since || task.is_live() || has_failed)
 }
 
+/// Whether a slot gets one more task, because its new one had failed for good before the rollout was resumed and forgot that failure.
+pub(super) fn needs_retry(service: &Service, tasks: &SlotTasks) -> bool {
+    let Some((status, last)) = service.update.as_ref().zip(tasks.last()) else {
+        return false;
+    };
+    of_rollout(service, last)
+        && !is_attempt(service, status.started_at, last)
+        && !status.failed_slots.contains(&last.slot)
+        && !last.is_done()
+        && tasks.iter().all(|t| !t.is_live())
+        && restart_after(service, tasks) == Restart::Never
+}
+
 /// The number of slots that the rollout has begun to change, including the time before a pause. A slot does not count
-/// if its new task was withdrawn and the old one continues.
+/// if its new task was withdrawn and the old one continues, or if it [`needs_retry`].
 pub(super) fn begun(service: &Service, slots: &BTreeMap<SlotKey, SlotTasks>) -> usize {
     let has_new = |tasks: &&SlotTasks| {
         let new = |t: &Arc<Task>| of_rollout(service, t);
@@ -46,7 +59,11 @@ pub(super) fn begun(service: &Service, slots: &BTreeMap<SlotKey, SlotTasks>) -> 
             .any(|t| new(t) && (t.is_live() || ended_by_itself(t)))
             || (tasks.last().is_some_and(new) && !old_lives())
     };
-    slots.values().filter(has_new).count()
+    slots
+        .values()
+        .filter(has_new)
+        .filter(|tasks| !needs_retry(service, tasks))
+        .count()
 }
 
 /// Whether each slot of a Compose service has started the present spec, and has no older task left. Its rollout then has nothing

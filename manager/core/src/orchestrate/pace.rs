@@ -9,7 +9,7 @@ use model::spec::UpdateConfig;
 /// The progress of one slot in a rollout.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum SlotProgress {
-    /// The slot has only a task of the old spec.
+    /// The slot has only a task of the old spec, or a resumed rollout must try it again.
     Old,
     /// The slot has a new task that does not run yet, or is not ready.
     Changing,

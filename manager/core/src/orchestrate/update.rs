@@ -12,7 +12,7 @@ use model::task_state::{DesiredState, TaskState};
 use model::units::format_duration;
 use model::{ServiceId, Timestamp};
 
-use super::begun::{begun, is_added, of_rollout, start_of_deadlines};
+use super::begun::{begun, is_added, needs_retry, of_rollout, start_of_deadlines};
 use super::deadlines::{deadline_failure, deadline_of, end_of_hold, is_given_up, is_late, is_overdue};
 use super::kept_files::unreplaced;
 use super::node::{self, waits_for_daemon};
@@ -553,7 +553,7 @@ fn progress_of(
         // If the last task of the slot ended with another spec, the slot is changed like any other.
         return match tasks.last() {
             Some(last) if old && of_rollout(service, last) && last.is_done() => SlotProgress::Changing,
-            _ if old => SlotProgress::Old,
+            _ if old || needs_retry(service, tasks) => SlotProgress::Old,
             // A drain has taken the new task away, and its successor needs the watch.
             Some(last) if of_rollout(service, last) && !ended_by_itself(last) => SlotProgress::Changing,
             // So does the next try of a task that could not start.
