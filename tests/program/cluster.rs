@@ -24,6 +24,8 @@ mod certificates;
 mod chart;
 #[path = "common/clean_env.rs"]
 mod clean_env;
+#[path = "cluster/console_facts.rs"]
+mod console_facts;
 #[path = "cluster/console_pages.rs"]
 mod console_pages;
 #[path = "cluster/console_sessions.rs"]
@@ -205,6 +207,21 @@ const ALL: &[(&str, Start, Scenario)] = &[
         "a browser uses the console",
         Start::Cluster(1, 1),
         browser::a_browser_uses_the_console,
+    ),
+    (
+        "a browser follows a drain",
+        Start::Cluster(1, 1),
+        console_facts::a_browser_follows_a_drain,
+    ),
+    (
+        "a browser sees what runs",
+        Start::Cluster(1, 0),
+        console_facts::a_browser_sees_what_runs,
+    ),
+    (
+        "a browser sees the way back",
+        Start::Cluster(1, 0),
+        console_facts::a_browser_sees_the_way_back,
     ),
     (
         "a page of the console follows its cluster",

@@ -50,7 +50,7 @@ pub(crate) fn summary(counted: &CountedService, now: Timestamp) -> Markup {
             html! { (status::replicas(counted.status, counted.tally)) span.muted { " · " (status::mode(&service.spec.mode)) } },
         ),
         (
-            "From the next start",
+            "Next start",
             html! { @if let Some(replicas) = service.spec.mode.replicas().filter(|_| service.is_stopped) { (parts::counted(replicas, "replica")) } },
         ),
         (
