@@ -260,6 +260,8 @@ kinds! {
     ProtectionIneffective = "protection_ineffective", 600;
     /// One node runs most members of a service, although other nodes could take some.
     MembersShareNode = "members_share_node", 600;
+    /// One node runs all replicas of a service, although the cluster has other nodes for them.
+    ReplicasShareNode = "replicas_share_node", 600;
     /// The replicas of a service have written to one host path on several nodes.
     PathSplit = "path_split", 600;
     /// Containers lack entries of a project's folder that a copy cannot carry.

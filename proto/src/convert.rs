@@ -184,6 +184,7 @@ mod tests {
             host_answers: true,
             lease_extension: Duration::from_secs(120),
             shut_down_at: Some(model::Timestamp(5)),
+            arrived_at: Some(model::Timestamp(6)),
             unreached: vec![model::NodeId(3)],
             used: model::object::NodeUse {
                 cpu: 7,

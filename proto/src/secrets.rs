@@ -205,7 +205,7 @@ classify! {
     types::HostRoutes { subnets }
     types::PortsInUse { ports }
     types::PortInUse { protocol, port, address, program }
-    types::NodeStatus { state, message, silent_ns, unreached, used, host_answers, lease_extension_ns, shut_down_at_ms }
+    types::NodeStatus { state, message, silent_ns, unreached, used, host_answers, lease_extension_ns, shut_down_at_ms, arrived_at_ms }
     types::NodeUse { cpu, memory }
     types::Service {
         id, meta, spec, spec_version, previous_spec, update, ports, vips, name_vips, status, previous_version, made, history, scaled, failed_versions, restored_version, is_dropped, undone_jobs, stopped_at_ms,
@@ -239,7 +239,7 @@ classify! {
         id, meta, service, service_name, slot, spec, spec_version, node, desired, run_at_ms, status, addresses, host_ports,
         running_at_ms, ended_at_ms, fence, iteration, granted, moving, unready_at_ms, crashed_at_ms, service_labels, volumes, new_folders, loss, spec_of,
         was_lost, is_surplus, must_pass_check, was_awaited, keeps_files, files_from, stop_grace_ns, missing_since_ms, stop_ordered_at_ms, is_watched,
-        watch_asked_at_ms
+        watch_asked_at_ms, watches_successor
     }
     types::TaskStatus { state, at_ms, message, error, container, unready, activity, preempted_by, has_outlived_watch, message_output: nothing, error_output: nothing }
     types::ServiceSlot { service, slot }

@@ -116,7 +116,7 @@ keys!(
         preferences: used(Shape::List(&PREFERENCE.shape)),
         max_replicas_per_node: used(Shape::Int(0, U32)),
         strategy: used(Shape::Word(&["spread", "binpack"])),
-        rebalance: used(Shape::Word(&["never", "on-join"])),
+        rebalance: used(Shape::Word(&["auto", "never", "on-join"])),
         affinity: used(Shape::Texts),
     }
 );

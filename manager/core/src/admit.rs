@@ -43,7 +43,7 @@ pub use service::hook_jobs::{expired_jobs, has_failed_hook, is_installed};
 pub use service::job::run_job;
 pub(crate) use service::pin::record_architecture;
 pub use service::pin::{Pinning, ResolveImage, changes_containers};
-pub use service::rebalance::rebalance_service;
+pub use service::rebalance::{rebalance_all, rebalance_service};
 pub use service::rollout::{Steer, follow_ruling, rollback_service, steer_rollout};
 pub use service::sleep::{put_to_sleep, wake_service};
 pub use service::switch::{Switch, switch_services};

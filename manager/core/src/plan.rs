@@ -40,6 +40,8 @@ pub struct Dirty {
     /// Whether a node started to take tasks, or a move ended. Then another service may begin to move tasks to new
     /// nodes.
     joined: bool,
+    /// Whether the probation of a node may have begun or ended.
+    arrivals: bool,
     /// Whether a revision of a stack, a pruned object or an earlier version may have become unneeded.
     stacks: bool,
     all: bool,
@@ -76,6 +78,11 @@ impl Dirty {
         self.stacks = true;
     }
 
+    /// Records that the time in [`Plan::probation_ends_at`] has come.
+    pub fn add_arrivals(&mut self) {
+        self.arrivals = true;
+    }
+
     /// Adds the objects that a log entry changed, and those that depend on them.
     pub fn add(&mut self, changes: &Changes) {
         for change in &changes.items {
@@ -101,6 +108,8 @@ impl Dirty {
                 Key::Node(id) => {
                     self.nodes.insert(id);
                     self.room = true;
+                    self.arrivals |=
+                        matches!(&change.after, Some(Object::Node(n)) if n.status.arrived_at.is_some());
                     self.joined |= joins(change.before.as_ref(), change.after.as_ref());
                 }
                 Key::Network(_) | Key::Cluster => self.room = true,
@@ -250,6 +259,8 @@ pub struct Plan {
     pub report: BTreeMap<TaskId, String>,
     /// The time when a revision of a stack or a removed stack becomes too old; absent: the plan found or sought none.
     pub stacks_expire_at: Option<Timestamp>,
+    /// The next time at which replicas may move to a node that has arrived; absent: the plan found or sought none.
+    pub probation_ends_at: Option<Timestamp>,
     /// The work for which the transaction had no room. It replaces the checked objects when the transaction is applied.
     pub rest: Dirty,
     /// Services that stay as they are, because one step of them is larger than a log entry, each with the bytes of this step.
@@ -390,6 +401,12 @@ fn attempt(
     // Only once: a move that is cancelled immediately, because its last successor failed, must not start again in this
     // plan.
     let mut joined = dirty.joined;
+    let checks_arrivals = dirty.arrivals || dirty.joined || dirty.all;
+    let mut arrivals = checks_arrivals;
+    if checks_arrivals {
+        let ends = orchestrate::even_out::arrivals(state).map(|(_, at)| at);
+        plan.probation_ends_at = ends.filter(|at| *at > now).min();
+    }
     loop {
         let mut open: Vec<Arc<Task>> = (scratch.unplaced())
             .filter(|t| room || services.contains(&t.service) || looks_again(t) || may_fit_quota(t))
@@ -410,6 +427,13 @@ fn attempt(
         {
             services.extend(orchestrate::even_out::mark_moves(&mut scratch));
         }
+        if services.is_empty()
+            && !scratch.is_cut()
+            && unregistered.nodes.is_empty()
+            && std::mem::take(&mut arrivals)
+        {
+            services = orchestrate::even_out::after_arrivals(&mut scratch, now);
+        }
         if services.is_empty() {
             break;
         }
@@ -429,6 +453,7 @@ fn attempt(
     let mut budget = scratch.budget.take().unwrap_or_default();
     if is_cut {
         (plan.rest.room, plan.rest.joined) = (true, joined);
+        plan.rest.arrivals = checks_arrivals;
         plan.rest.services.append(&mut budget.unfinished);
     }
     plan.txn = scratch.into_txn();

@@ -16,6 +16,7 @@ mod jobs;
 mod nodes;
 mod outside;
 mod services;
+mod shared_node;
 mod tokens;
 mod volumes;
 
@@ -37,13 +38,14 @@ use crate::txn::Txn;
 use findings::Findings;
 pub(crate) use findings::limited;
 pub use observed::{DEFAULT_CERTIFICATE, GivenCertificate, Observed};
+pub use shared_node::one_worker_warnings;
 use slots::SlotSurvey;
 use timing::ProblemTimes;
 pub use timing::QUIET;
 
 /// Each review reads the changed tasks of a service up to this size. Larger services wait for the end of a rest.
 const SMALL_SERVICE: usize = 100;
-/// A volume or a certificate takes as long to judge as this many tasks.
+/// A volume, a certificate or a shared node takes as long to judge as this many tasks.
 const TASKS_PER_OBJECT: usize = 20;
 /// Time after which a new leader has all reports. The figures of routes cover a minute.
 const INFORMED_AFTER: Duration = Duration::from_secs(60);
@@ -68,7 +70,7 @@ pub struct ProblemTracker {
     silent: BTreeSet<NodeId>,
     surveys: BTreeMap<ServiceId, SlotSurvey>,
     surveys_rest_until: Timestamp,
-    /// The findings about volumes and certificates.
+    /// The findings about volumes, certificates and shared nodes.
     costly: Findings,
     costly_rest_until: Timestamp,
 }
@@ -91,7 +93,9 @@ impl ProblemTracker {
             self.costly = Findings::default();
             let awaited = Vec::from_iter(self.surveys.values().flat_map(|survey| &survey.awaited));
             let volumes = volumes::find(state, observed, &awaited, &mut self.costly);
-            let objects = volumes + certificates::find(state, observed, &mut self.costly);
+            let objects = volumes
+                + certificates::find(state, observed, &mut self.costly)
+                + shared_node::find(state, &self.surveys, &mut self.costly);
             // The group of a volume depends on the tasks of its home.
             let tasks = if volumes > 0 { state.task_count() } else { 0 };
             self.costly_rest_until = now + rest(tasks + TASKS_PER_OBJECT * objects);

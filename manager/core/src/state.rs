@@ -2,6 +2,7 @@
 
 mod access;
 mod apply;
+mod arrivals;
 mod budget;
 mod certificates;
 pub(crate) mod crashes;

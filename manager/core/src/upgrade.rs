@@ -9,6 +9,8 @@ mod way_back;
 
 pub use conversion::conversion;
 pub(crate) use conversion::convert_backup;
-pub use older_programs::{check_client, check_join, check_node, check_write, is_old, runs_older_program};
+pub use older_programs::{
+    check_client, check_join, check_node, check_settings_kept, check_write, is_old, runs_older_program,
+};
 pub use timing::{ManagerAnswer, OldStateView, UpgradeStep, advice, check_wanted, next_step};
 pub use way_back::{WAY_BACK_TIME, end_of_way_back};

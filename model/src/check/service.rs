@@ -268,7 +268,7 @@ fn generic(reserved: &Reservations) -> Result<(), String> {
 }
 
 fn rebalance(spec: &ServiceSpec) -> Result<(), String> {
-    if spec.rebalance == Rebalance::Never {
+    if spec.rebalance != Rebalance::OnJoin {
         return Ok(());
     }
     if !matches!(spec.mode, ServiceMode::Replicated { .. }) {

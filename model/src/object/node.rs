@@ -198,6 +198,9 @@ pub struct NodeStatus {
     pub unreached: Vec<NodeId>,
     /// The measured load of the node's tasks. The leader updates it only after a large change.
     pub used: NodeUse,
+    /// When the node joined, returned from `Down` or was activated; absent once the leader has spread replicas for that. The managers set
+    /// it when they apply the change.
+    pub arrived_at: Option<crate::Timestamp>,
 }
 
 /// The measured load of a node, in thousandths of its CPUs and memory.

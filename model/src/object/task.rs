@@ -73,6 +73,8 @@ pub struct Task {
     /// Above 0, the task should move to another node, and the number limits the parallel moves of its service. 0: the
     /// task stays.
     pub moving: u32,
+    /// Whether the move of the task ends only when its successor has run for [`MONITOR`](crate::spec::MONITOR).
+    pub watches_successor: bool,
     /// The volumes of the task whose home is its node. The scheduler sets them together with the node.
     pub volumes: Vec<VolumeClaim>,
     /// The host paths that its node creates if they are missing, because no node has ever had them.
@@ -141,6 +143,7 @@ impl Default for Task {
             iteration: 0,
             granted: Names::default(),
             moving: 0,
+            watches_successor: false,
             volumes: Vec::new(),
             new_folders: Vec::new(),
             loss: TaskLoss::None,

@@ -76,8 +76,10 @@ impl std::str::FromStr for PlacementStrategy {
 /// Events after which the cluster spreads the tasks of a service again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, model_derive::Spec)]
 pub enum Rebalance {
-    /// No event: the tasks stay on their nodes.
+    /// A node arrives while all replicas share another one. One of them moves, if they are interchangeable.
     #[default]
+    Auto,
+    /// No event: the tasks stay on their nodes.
     Never,
     /// A node joins, becomes ready again or takes tasks again.
     OnJoin,
@@ -87,6 +89,7 @@ impl Rebalance {
     /// Name of the event in flags and files.
     pub const fn as_str(self) -> &'static str {
         match self {
+            Self::Auto => "auto",
             Self::Never => "never",
             Self::OnJoin => "on-join",
         }
@@ -97,10 +100,11 @@ impl std::str::FromStr for Rebalance {
     type Err = InvalidValue;
     fn from_str(text: &str) -> Result<Self, InvalidValue> {
         match text {
+            "auto" => Ok(Self::Auto),
             "never" => Ok(Self::Never),
             "on-join" => Ok(Self::OnJoin),
             other => Err(InvalidValue(format!(
-                "rebalance cannot be {other}: use never or on-join"
+                "rebalance cannot be {other}: use auto, never or on-join"
             ))),
         }
     }

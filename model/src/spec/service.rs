@@ -50,7 +50,7 @@ pub struct ServiceSpec {
     pub autoscale: Option<Autoscale>,
     /// Events after which the cluster spreads the tasks of the service again. This setting is not part of the task
     /// spec, so a change restarts no task.
-    #[spec(visible, wire = rebalance_on_join)]
+    #[spec(own_conversion)]
     pub rebalance: Rebalance,
     /// The host names and paths under which every node serves the service. A change restarts no task.
     #[spec(visible, merge = routes)]

@@ -74,7 +74,7 @@ checked_messages! {
 
     t: m::Task, w::Task {
         id, meta, service, service_name, service_labels, slot, spec, spec_version, node, desired, status, addresses,
-        host_ports, fence, iteration, granted, volumes, new_folders, moving, loss, was_lost, is_surplus, must_pass_check, was_awaited, keeps_files, files_from, is_watched;
+        host_ports, fence, iteration, granted, volumes, new_folders, moving, loss, was_lost, is_surplus, must_pass_check, was_awaited, keeps_files, files_from, is_watched, watches_successor;
         run_at: run_at_ms, running_at: running_at_ms, unready_at: unready_at_ms, crashed_at: crashed_at_ms, ended_at: ended_at_ms,
         stop_grace: stop_grace_ns, missing_since: missing_since_ms, stop_ordered_at: stop_ordered_at_ms,
         watch_asked_at: watch_asked_at_ms
@@ -150,7 +150,7 @@ messages! {
     };
 
     s: m::NodeStatus, w::NodeStatus {
-        state, message, host_answers; silent: silent_ns, lease_extension: lease_extension_ns, shut_down_at: shut_down_at_ms
+        state, message, host_answers; silent: silent_ns, lease_extension: lease_extension_ns, shut_down_at: shut_down_at_ms, arrived_at: arrived_at_ms
     }
     write { unreached: s.unreached.to_wire(), used: (s.used != m::NodeUse::default()).then(|| s.used.into()) }
     read {

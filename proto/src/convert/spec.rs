@@ -19,11 +19,22 @@ checked_specs! {
     s: m::ServiceSpec, w::ServiceSpec
     write {
         unsent: s.unsent.0,
+        rebalance_on_join: s.rebalance == m::Rebalance::OnJoin,
+        rebalance_never: s.rebalance == m::Rebalance::Never,
         discovery: (!s.discovery.is_empty()).then(|| (&s.discovery).into()),
         slots: (s.slots != m::SlotRules::default()).then(|| (&s.slots).into())
     }
-    read { unsent: m::UnsentParts(s.unsent), discovery: s.discovery.unwrap_or_default().try_into()?, slots: s.slots.unwrap_or_default().try_into()? }
-    classify { discovery, slots, unsent };
+    read {
+        unsent: m::UnsentParts(s.unsent),
+        rebalance: match (s.rebalance_on_join, s.rebalance_never) {
+            (true, _) => m::Rebalance::OnJoin,
+            (false, true) => m::Rebalance::Never,
+            (false, false) => m::Rebalance::Auto,
+        },
+        discovery: s.discovery.unwrap_or_default().try_into()?,
+        slots: s.slots.unwrap_or_default().try_into()?
+    }
+    classify { discovery, slots, unsent, rebalance_on_join, rebalance_never };
 
     d: m::Discovery, w::Discovery;
     n: m::DiscoveryName, w::DiscoveryName, in "names";
@@ -120,7 +131,6 @@ enums! {
 }
 
 flags! {
-    m::Rebalance { false: Never, true: OnJoin }
     m::EndpointMode { false: Vip, true: DnsRr }
     m::PublishMode { false: Ingress, true: Host }
 }

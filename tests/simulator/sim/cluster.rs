@@ -114,6 +114,7 @@ pub struct Cluster {
     pub(super) plan_limits: PlanLimits,
     pub(super) unregistered: UnregisteredNodes,
     pub(super) wake: BTreeMap<ServiceId, Timestamp>,
+    pub(super) probation_ends_at: Option<Timestamp>,
     pub(super) counters: BTreeMap<ServiceId, (Timestamp, Vec<SlotKey>)>,
     // Messages in transit.
     pub(super) flights: Vec<Flight>,
@@ -169,6 +170,7 @@ impl Cluster {
             plan_limits: PlanLimits::default(),
             unregistered: UnregisteredNodes::default(),
             wake: BTreeMap::new(),
+            probation_ends_at: None,
             counters: BTreeMap::new(),
             flights: Vec::new(),
             serial: 0,

@@ -125,6 +125,9 @@ impl Cluster {
             self.wake.remove(&id);
             self.dirty.add_service(id);
         }
+        if self.probation_ends_at.take_if(|at| *at <= now).is_some() {
+            self.dirty.add_arrivals();
+        }
         let unregistered = self.unregistered();
         if unregistered != self.unregistered {
             self.unregistered = unregistered;
@@ -168,6 +171,7 @@ impl Cluster {
             }
             self.keep_counters(&next.txn);
             self.drop_claims(&mut next.txn);
+            self.probation_ends_at = next.probation_ends_at.or(self.probation_ends_at);
             for (id, at) in &next.wake {
                 self.wake
                     .entry(*id)

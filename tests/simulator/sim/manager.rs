@@ -235,6 +235,7 @@ impl Cluster {
         self.dirty = Dirty::everything();
         self.dirty.add_joined();
         self.wake.clear();
+        self.probation_ends_at = None;
         self.views.clear();
         self.asked.clear();
         self.drains = ConnectionDrains::default();

@@ -209,7 +209,10 @@ impl Cluster {
             lead.watch.register(node, id.clone(), period, clock);
         }
         self.heard.insert(node, sent);
-        let known = self.state.node(node).map(|n| n.status.clone());
+        let known = self.state.node(node).map(|n| NodeStatus {
+            arrived_at: None,
+            ..n.status.clone()
+        });
         if known.as_ref() != Some(&NodeStatus::ready()) {
             let action = Action::NodeSeen {
                 node,

@@ -33,6 +33,7 @@ mod notify;
 mod policy;
 mod port_forward;
 mod prune;
+mod rebalance;
 pub(crate) mod registry;
 mod remove;
 pub(crate) mod revisions;

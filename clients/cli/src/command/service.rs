@@ -7,8 +7,8 @@ use client::stack::port_warnings;
 use model::object::{Object, Service};
 use model::spec::ServiceSpec;
 use proto::control::{
-    CreateReply, CreateRequest, GetRequest, Goal, RebalanceServiceRequest, RollbackServiceRequest, Scale,
-    ScaleServicesRequest, Spec, Steer, SteerRolloutRequest, UpdateReply, UpdateRequest, spec,
+    CreateReply, CreateRequest, GetRequest, Goal, RollbackServiceRequest, Scale, ScaleServicesRequest, Spec,
+    Steer, SteerRolloutRequest, UpdateReply, UpdateRequest, spec,
 };
 use proto::types::Kind;
 use serde_json::json;
@@ -19,7 +19,7 @@ use crate::command::remove::remove_each;
 use crate::command::service_changes::{UpdateArgs, from_update};
 use crate::command::service_flags::{CreateArgs, from_create};
 use crate::command::service_list::{SERVICE_FILTERS, TASK_FILTERS, ls, task_rows};
-use crate::command::{exec, job, logs, registry, revisions, status};
+use crate::command::{exec, job, logs, rebalance, registry, revisions, status};
 use crate::pretty;
 use crate::progress::{AwaitedChange, Wait};
 use crate::render::{self, InspectArgs, Inspected, ListArgs};
@@ -98,17 +98,8 @@ pub(crate) enum Command {
     Promote(SteerArgs),
     /// Stop a rollout and return the service to its previous configuration
     Abort(SteerArgs),
-    /// Spread the tasks of a service evenly over the nodes, each after its replacement runs
-    Rebalance {
-        /// Maximum number of tasks that move to other nodes at the same time
-        #[arg(long, value_name = "NUMBER", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
-        parallelism: u32,
-        /// Show the tasks that would move, without moving them
-        #[arg(long)]
-        dry_run: bool,
-        /// Service to rebalance, by name or ID
-        service: String,
-    },
+    /// Spread the tasks of a service, or of all services, evenly over the nodes, each after its replacement runs
+    Rebalance(rebalance::RebalanceArgs),
     /// Explain why tasks of a service have no node, with the reason of each node
     #[command(after_help = "If all tasks have a node, the command shows which nodes can take one more task.")]
     Why(WhyArgs),
@@ -325,11 +316,7 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
                 .await;
         }
         Command::Runs { service, format } => job::runs(&*get(client, &service).await?, format)?,
-        Command::Rebalance {
-            parallelism,
-            dry_run,
-            service,
-        } => rebalance(client, service, parallelism, dry_run).await?,
+        Command::Rebalance(args) => return rebalance::run(client, args).await,
         Command::Rm { services } => remove_each(client, Kind::Service, &services, false).await?,
         Command::Logs(args) => return logs::service_logs(client, args).await,
         Command::Exec(args) => return exec::service_exec(client, args).await,
@@ -442,37 +429,6 @@ async fn why(client: &Client, args: &WhyArgs) -> Result<(), Fail> {
     }
     if waiting > shown {
         render::progress(&format!("{} more tasks have no node", waiting - shown));
-    }
-    Ok(())
-}
-
-/// Moves tasks to other nodes, or only computes this with `dry_run`. Prints the tasks and the nodes that they leave.
-async fn rebalance(client: &Client, service: String, parallelism: u32, dry_run: bool) -> Result<(), Fail> {
-    let name = service.clone();
-    let request = RebalanceServiceRequest {
-        reference: service,
-        parallelism,
-        dry_run,
-    };
-    let moving = client
-        .control()
-        .rebalance_service(request)
-        .await?
-        .into_inner()
-        .tasks;
-    let nodes = client.nodes(&[]).await?;
-    for id in &moving {
-        let Object::Task(task) = client.get(Kind::Task, id).await? else {
-            continue;
-        };
-        let host = nodes.iter().find(|(n, _)| Some(n.id) == task.node);
-        let host = host.map_or("a node that is gone", |(n, _)| n.description.hostname.as_str());
-        render::line(format!("{} leaves {host}", task.name()));
-    }
-    let verb = if dry_run { "would move" } else { "to move" };
-    render::progress(&format!("{name}: {} {verb}", render::tasks(moving.len())));
-    if moving.is_empty() {
-        render::progress("A task with a volume stays with its data: `rswarm volume move` moves both");
     }
     Ok(())
 }

@@ -74,7 +74,11 @@ const STRATEGY: &[(&str, PlacementStrategy)] = &[
     ("binpack", PlacementStrategy::Binpack),
 ];
 pub(crate) const USERNS: &[(&str, bool)] = &[("auto", true), ("host", false)];
-const REBALANCE: &[(&str, Rebalance)] = &[("never", Rebalance::Never), ("on-join", Rebalance::OnJoin)];
+const REBALANCE: &[(&str, Rebalance)] = &[
+    ("auto", Rebalance::Auto),
+    ("never", Rebalance::Never),
+    ("on-join", Rebalance::OnJoin),
+];
 
 // Options of both `service create` and `service update`. They have Docker's names and meaning where Docker has them.
 #[derive(clap::Args, Default)]
@@ -243,8 +247,8 @@ pub(crate) struct SpecArgs {
     /// Strategy to choose among suitable nodes: spread (the node with the fewest tasks) or binpack (the fullest node) [default: spread]
     #[arg(long, value_name = "STRATEGY", value_parser = choice(STRATEGY), hide_possible_values = true)]
     strategy: Option<PlacementStrategy>,
-    /// Move running tasks to a node that joins, returns or becomes active again (on-join), one at a time and each after its replacement
-    /// runs, or leave tasks where they are (never) [default: never]
+    /// Move running tasks to a node that joins, returns or becomes active again: one if all share a node (auto), as many as give an even
+    /// spread (on-join), or none (never) [default: auto]
     #[arg(long, value_name = "WHEN", value_parser = choice(REBALANCE), hide_possible_values = true)]
     rebalance: Option<Rebalance>,
     /// Priority of the tasks, from 0 to 100: where no node has room, tasks with a lower priority are stopped [default: 0]

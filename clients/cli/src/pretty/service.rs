@@ -181,7 +181,7 @@ fn placement(sheet: &mut Sheet, s: &Service) {
     if placement.strategy != PlacementStrategy::Spread {
         sheet.line(" Strategy", placement.strategy.as_str());
     }
-    if s.spec.rebalance != Rebalance::Never {
+    if s.spec.rebalance != Rebalance::Auto {
         sheet.line(" Rebalance", s.spec.rebalance.as_str());
     }
     if s.spec.task.priority > 0 {

@@ -393,6 +393,7 @@ fn provoke(w: &mut Watch, kind: K) {
         K::CopyDiverged => volume(w, |_, r| r.diverged = 1),
         K::ProtectionIneffective => volume(w, |v, _| backed_up(v)),
         K::MembersShareNode => members(w, [1, 2, 2]),
+        K::ReplicasShareNode => crowded(w, two),
         K::PathSplit => { w.service(1, "shop", written_on_two_nodes); w.task(1, Running, |_| ()); }
         K::FolderOutdated => { w.service(1, "shop", lacks_an_entry); w.task(1, Running, |_| ()); }
         K::LoginNotRenewed => failed_renewal(w, 2),
@@ -403,6 +404,12 @@ fn provoke(w: &mut Watch, kind: K) {
             record(w, AccessEntry::Receiver(Box::new(receiver)));
         }
     }
+}
+
+/// Adds a service whose two replicas run on h2.
+fn crowded(watch: &mut Watch, edit: fn(&mut Service)) {
+    running(watch, edit);
+    watch.task(1, Running, |t| t.slot = SlotKey::Replica(2));
 }
 
 fn lacks_an_entry(service: &mut Service) {

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use model::ids::IdSource;
 use model::object::{Key, Listening, Service, SlotKey, Task};
-use model::spec::UpdateOrder;
+use model::spec::{MONITOR, UpdateOrder};
 use model::task_state::{DesiredState, TaskState};
 use model::{TaskId, Timestamp};
 
@@ -128,6 +128,12 @@ fn given_up_at(
     may_stay.then(|| new.unready_at.unwrap_or(new.meta.created_at) + bound)
 }
 
+/// The time until which a task stays beside its running successor, which may still crash on its node.
+fn watched_until(old: &Task, new: &Task, handing_over: &BTreeSet<TaskId>) -> Option<Timestamp> {
+    let is_watched = old.moving > 0 && old.watches_successor && !handing_over.contains(&old.id);
+    Some(new.running_at.filter(|_| is_watched)? + MONITOR)
+}
+
 /// If a slot has two tasks because of a move, ends one of them as soon as possible. Returns what happens in the slot.
 fn step(
     scratch: &mut Scratch,
@@ -147,6 +153,9 @@ fn step(
         let takes_over = if new.desired == DesiredState::Ready {
             let is_due = new.status.state == TaskState::Ready && many(old) > 0;
             is_due && !waits_for_daemon(scratch, old) && budget.spend(scratch, old)
+        } else if let Some(at) = watched_until(old, new, handing_over).filter(|at| *at > now) {
+            wake.at(at);
+            false
         } else {
             port_wait::is_up(scratch, service, new, now)
                 || (new.is_ready() && port_wait::must_listen(service, old))

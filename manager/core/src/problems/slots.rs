@@ -9,7 +9,7 @@ use model::task_state::{DesiredState, TaskState};
 use model::{NodeId, Timestamp};
 
 use super::crowding::MemberCrowd;
-use crate::orchestrate::{Restart, dependencies, ended_by_itself, restart_after};
+use crate::orchestrate::{Restart, dependencies, ended_by_itself, even_out, restart_after};
 use crate::state::State;
 use crate::state::migrations::is_awaited;
 use crate::state::volumes::{is_shut_out, of_task, waits_for_move};
@@ -54,6 +54,8 @@ pub(super) struct SlotSurvey {
     pub(super) awaited: BTreeSet<String>,
     /// The node with most members of the service.
     pub(super) crowd: Option<MemberCrowd>,
+    /// The node with all replicas of the service.
+    pub(super) shared_node: Option<NodeId>,
     /// The crash loop with the latest crash.
     pub(super) crash_loop: Option<SlotLoop>,
     /// Number of slots in a crash loop.
@@ -167,6 +169,7 @@ impl SlotSurvey {
         if serving.clone().all(|node| silent.contains(&node)) {
             self.unwatched_on = serving.collect();
         }
+        self.shared_node = even_out::shared_node(service, tasks.iter().copied());
         self.crowd = MemberCrowd::of(service, &tasks);
         let (mut lacking, mut done) = (0, 0);
         for slot in tasks.chunk_by_mut(|a, b| a.slot == b.slot) {

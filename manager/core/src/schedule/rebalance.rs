@@ -24,18 +24,30 @@ pub(crate) fn moves(state: &State, service: ServiceId) -> Vec<Arc<Task>> {
 
 /// The first `most` of [`moves`].
 pub(crate) fn first_moves(state: &State, service: ServiceId, most: usize) -> Vec<Arc<Task>> {
-    let moves = |t: &Arc<Task>| t.moving > 0 && t.is_live();
-    if state.tasks_of_service(service).any(moves) {
-        return Vec::new();
-    }
+    let (found, _) = tried_moves(state, service, most);
+    found.into_iter().map(|(task, _)| task).collect()
+}
+
+/// As [`first_moves`], each task with its expected node. Also returns the state after these moves, on which the next service can be tried.
+pub(crate) fn tried_moves(
+    state: &State,
+    service: ServiceId,
+    most: usize,
+) -> (Vec<(Arc<Task>, NodeId)>, State) {
     let (mut trial, mut found) = (state.clone(), Vec::new());
-    while found.len() < most
-        && let Some((task, then)) = first(&trial, service)
+    if state
+        .tasks_of_service(service)
+        .any(|t| t.moving > 0 && t.is_live())
     {
-        trial = trial.as_if(&[task.id], [then]);
-        found.push(task);
+        return (found, trial);
     }
-    found
+    while found.len() < most
+        && let Some((task, node)) = first(&trial, service)
+    {
+        trial = trial.as_if(&[task.id], [on(&task, Some(node))]);
+        found.push((task, node));
+    }
+    (found, trial)
 }
 
 /// Returns a copy of a task with another node. The state does not change.
@@ -61,9 +73,9 @@ fn best(state: &State, task: &Task, load: &ServiceLoad) -> Option<NodeId> {
     NodeChoice::of(state, closed, Arc::new(more), load).best()
 }
 
-/// Returns the first task that should move to another node, and a copy of the task with the new node. Returns `None` if
+/// Returns the first task that should move to another node, and that node. Returns `None` if
 /// the tasks of the service are spread evenly. The state does not change.
-fn first(state: &State, service: ServiceId) -> Option<(Arc<Task>, Arc<Task>)> {
+fn first(state: &State, service: ServiceId) -> Option<(Arc<Task>, NodeId)> {
     let mut by_node: BTreeMap<_, Vec<&Arc<Task>>> = BTreeMap::new();
     for task in state
         .tasks_of_service(service)
@@ -88,7 +100,7 @@ fn first(state: &State, service: ServiceId) -> Option<(Arc<Task>, Arc<Task>)> {
         }
         let there = best(&without, task, &load).and_then(|id| without.node(id));
         if let Some(there) = there.filter(|n| counts(n) < here) {
-            return Some(((*task).clone(), on(task, Some(there.id))));
+            return Some(((*task).clone(), there.id));
         }
         stays.insert(here);
     }

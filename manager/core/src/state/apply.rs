@@ -8,7 +8,7 @@ use model::Timestamp;
 use model::object::{Key, Meta, Object, Revision, Task, TaskStatus};
 use model::task_state::TaskState;
 
-use super::{State, stack_history};
+use super::{State, arrivals, stack_history};
 use crate::txn::{Action, Change, Changes, Entry, Stale};
 
 impl State {
@@ -74,6 +74,11 @@ impl State {
                 let created = was.as_ref().map_or(entry.now, |o| o.meta().created_at);
                 let object = if let Object::Stack(stack) = object {
                     Object::Stack(Arc::new(stack_history::remembering(self, stack, entry.now)))
+                } else if let Object::Node(node) = object {
+                    let mut node = node.clone();
+                    let arrived_at = arrivals::arrived_at(self, &node, entry.now);
+                    Arc::make_mut(&mut node).status.arrived_at = arrived_at;
+                    Object::Node(node)
                 } else {
                     self.shared(remembering(object.clone(), was.as_ref()))
                 };
@@ -109,6 +114,8 @@ impl State {
                     new.description = (**d).clone();
                 }
                 new.status = status.clone();
+                new.status.arrived_at = old.status.arrived_at;
+                new.status.arrived_at = arrivals::arrived_at(self, &new, entry.now);
                 if *old == new {
                     return None;
                 }

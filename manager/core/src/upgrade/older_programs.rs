@@ -2,6 +2,7 @@
 
 use model::Level;
 use model::object::{Key, Node, NodeRole, Object};
+use model::spec::Rebalance;
 
 use crate::decision::{Refusal, RefusalKind};
 use crate::state::State;
@@ -64,6 +65,26 @@ pub fn check_client(client: Level) -> Result<(), Refusal> {
         release(Level::OURS),
         Level::OURS
     )))
+}
+
+/// Checks that the transaction for a client of the level `client` removes no setting that this client does not know.
+///
+/// # Errors
+/// [`Refusal`] with the service that would lose `rebalance: never`.
+pub fn check_settings_kept(state: &State, txn: &Txn, client: Level) -> Result<(), Refusal> {
+    for action in txn.actions.iter().filter(|_| client < Level::OURS) {
+        if let Action::Put(Object::Service(new)) = action
+            && new.spec.rebalance == Rebalance::Auto
+            && (state.service(new.id)).is_some_and(|old| old.spec.rebalance == Rebalance::Never)
+        {
+            return Err(Refusal::invalid(format!(
+                "E_LEVEL: this client would remove `rebalance: never` from service {}: repeat the command with rswarm {}",
+                new.spec.name,
+                release(Level::OURS)
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// Decides whether the leader may write a transaction. `waiting` gives the reason for which old state is not converted yet.

@@ -53,6 +53,7 @@ impl Dispatcher {
         let ready = NodeStatus {
             unreached: known.status.unreached.clone(),
             used: known.status.used,
+            arrived_at: known.status.arrived_at,
             ..NodeStatus::ready()
         };
         let messages = self.sessions.open(&state, node, run, heartbeat, tunnel_key);

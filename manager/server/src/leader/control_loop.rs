@@ -63,6 +63,7 @@ async fn lead(writer: &WriteQueue, sessions: &Sessions, assignments: &Assignment
     dirty.add_joined();
     let mut timers: BTreeMap<ServiceId, Timestamp> = BTreeMap::new();
     let mut stacks_expire_at: Option<Timestamp> = None;
+    let mut probation_ends_at: Option<Timestamp> = None;
     let mut registrations = sessions.registrations();
     let mut limits = PlanLimits::default();
     let mut unregistered = UnregisteredNodes::default();
@@ -84,6 +85,7 @@ async fn lead(writer: &WriteQueue, sessions: &Sessions, assignments: &Assignment
                 () = sleep_until(unregistered.settles_at, sessions.uptime()) => {}
                 () = sleep_until(timers.values().min().copied(), log.now()) => {}
                 () = sleep_until(stacks_expire_at, log.now()) => {}
+                () = sleep_until(probation_ends_at, log.now()) => {}
             }
         }
         // A node may also have registered while the loop woke up for another reason.
@@ -117,6 +119,9 @@ async fn lead(writer: &WriteQueue, sessions: &Sessions, assignments: &Assignment
         if stacks_expire_at.take_if(|at| *at <= log.now()).is_some() {
             dirty.add_stacks();
         }
+        if probation_ends_at.take_if(|at| *at <= log.now()).is_some() {
+            dirty.add_arrivals();
+        }
         if dirty.is_empty() {
             continue;
         }
@@ -147,6 +152,7 @@ async fn lead(writer: &WriteQueue, sessions: &Sessions, assignments: &Assignment
         drop(timer);
         timers.extend(next.wake);
         stacks_expire_at = next.stacks_expire_at.or(stacks_expire_at);
+        probation_ends_at = next.probation_ends_at.or(probation_ends_at);
         for (service, bytes) in &next.too_large {
             tracing::warn!(%service, bytes, "a step of the service is too large for the Raft log: see rswarm service why");
             if limits != PlanLimits::default() {

@@ -5,7 +5,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use manager_core::access::{self, ImageQuestion, Sight, transients};
-use manager_core::{Action, Admitted, Kind, Refusal, RefusalKind, RequestId, State, admit, audit, upgrade};
+use manager_core::{
+    Action, Admitted, Kind, Refusal, RefusalKind, RequestId, State, admit, audit, problems, upgrade,
+};
 use model::access::{Rights, Role};
 use model::audit::{Actor, AuditedObject};
 use model::object::{Key, Object};
@@ -147,6 +149,10 @@ impl RequestOrigin {
         let mut admitted = access::decide_as(state, &self.narrowed(state, &rights), needs, |state| {
             route_secrets::checked(state, decide(state)?)
         })?;
+        if let Some(client) = self.client_level.filter(|_| !ROLLBACKS.contains(&self.path)) {
+            upgrade::check_settings_kept(state, &admitted.txn, client)?;
+        }
+        (admitted.warnings).extend(problems::one_worker_warnings(state, &admitted.txn));
         if self.path == CREATE {
             admitted
                 .warnings

@@ -1,10 +1,10 @@
-//! Spreads the tasks of a service again over the nodes that are available now.
+//! Spreads the tasks of one service, or of all services, again over the nodes that are available now.
 
-use model::object::Key;
+use model::object::{Key, Service};
 use model::spec::{PlacementStrategy, ServiceMode};
-use model::task_state::DesiredState;
 
 use crate::decision::{Admitted, Refusal};
+use crate::orchestrate::even_out;
 use crate::schedule::rebalance;
 use crate::state::{Kind, Scratch, State};
 
@@ -50,17 +50,47 @@ pub fn rebalance_service(
     let moves = rebalance::moves(state, id);
     let mut scratch = Scratch::new(state);
     for task in moves.iter().filter(|_| !dry_run) {
-        scratch.edit_task(task.id, |t| t.moving = parallelism.max(1));
-        // The failed successor of an earlier move would cancel this one at once.
-        for other in state.tasks_of_service(id) {
-            let is_successor = other.slot == task.slot && other.meta.created_at > task.meta.created_at;
-            if is_successor && other.status.state.is_terminal() {
-                scratch.edit_task(other.id, |t| t.desired = DesiredState::Remove);
-            }
-        }
+        even_out::mark(&mut scratch, task, parallelism, false);
     }
     Ok(Admitted::new(
         scratch,
         moves.iter().map(|t| Key::Task(t.id)).collect(),
     ))
+}
+
+/// Maximum number of services that the warning of [`rebalance_all`] names.
+const NAMED_MAX: usize = 10;
+
+/// As [`rebalance_service`], for each chosen service whose tasks are interchangeable. The result also has the tasks that are moving
+/// already, so that a client can wait for all. A warning names the uneven services that stay as they are.
+pub fn rebalance_all(
+    state: &State,
+    is_chosen: impl Fn(&Service) -> bool,
+    parallelism: u32,
+    dry_run: bool,
+) -> Admitted {
+    let chosen = || state.services().filter(|service| is_chosen(service));
+    let movable = chosen().filter(|service| even_out::is_movable(state, service));
+    let tasks = movable.flat_map(|service| state.tasks_of_service(service.id));
+    let moving = tasks.filter(|t| t.moving > 0 && t.is_live());
+    let mut scratch = Scratch::new(state);
+    let marked = even_out::mark_all(&mut scratch, &is_chosen, parallelism);
+    let keys = moving.chain(&marked).map(|t| Key::Task(t.id)).collect();
+    let mut admitted = Admitted::new(if dry_run { Scratch::new(state) } else { scratch }, keys);
+    let mut staying = chosen().filter(|service| {
+        even_out::wants_spread(service)
+            && even_out::is_uneven(state, service.id)
+            && !even_out::is_movable(state, service)
+            && !rebalance::first_moves(state, service.id, 1).is_empty()
+    });
+    let names = Vec::from_iter(staying.by_ref().take(NAMED_MAX).map(|own| own.spec.name.as_str()));
+    if !names.is_empty() {
+        admitted.warnings.push(format!(
+            "these services stay uneven, because their tasks are not interchangeable or a rollout is incomplete: {}{}. \
+             `rswarm service rebalance NAME` moves the tasks of one",
+            names.join(", "),
+            if staying.next().is_some() { " and more" } else { "" }
+        ));
+    }
+    admitted
 }

@@ -443,10 +443,22 @@ impl Control for ControlRpc {
         &self,
         request: Request<wire::RebalanceServiceRequest>,
     ) -> RpcResult<wire::RebalanceServiceReply> {
-        let id = RequestOrigin::of(&request).naming(Kind::Service, [&request.get_ref().reference]);
+        let named = (!request.get_ref().all).then_some(&request.get_ref().reference);
+        let id = RequestOrigin::of(&request).naming(Kind::Service, named);
         let (wanted, rights) = (request.into_inner(), id.rights.clone());
         let (admitted, _) = self
             .write(id, move |state, _, _| {
+                if wanted.all {
+                    let sight = Sight::new(state, &rights);
+                    let is_own =
+                        |own: &model::object::Service| sight.role_for_service(own) >= Some(Role::Operate);
+                    return Ok(admit::rebalance_all(
+                        state,
+                        is_own,
+                        wanted.parallelism,
+                        wanted.dry_run,
+                    ));
+                }
                 // If no task moves, the result names no object that could be checked.
                 let service =
                     Sight::new(state, &rights).target(Kind::Service, &wanted.reference, Role::Operate)?;
@@ -454,6 +466,7 @@ impl Control for ControlRpc {
             })
             .await?;
         Ok(Response::new(wire::RebalanceServiceReply {
+            warnings: admitted.warnings,
             tasks: admitted.keys.into_iter().map(Key::id_text).collect(),
         }))
     }
