@@ -9,6 +9,7 @@
 pub mod ids;
 pub mod level;
 pub mod signal;
+pub mod throttling;
 pub mod time;
 
 // The wishes of users. The cluster never changes them.

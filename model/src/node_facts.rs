@@ -25,7 +25,7 @@ pub struct NodeFacts {
     pub tracking_shortage: String,
     /// The folders of volumes with standbys or backups that a `VOLUME` of an image hides.
     pub hidden_folders: Vec<HiddenFolder>,
-    /// The running tasks in which the kernel has lately killed several processes for memory.
+    /// The running tasks in which the kernel has lately killed a process for memory.
     pub memory_kills: Vec<TaskId>,
     /// The running tasks that listen on none of their published TCP ports.
     pub closed_ports: Vec<TaskId>,

@@ -326,7 +326,8 @@ classify! {
     host::StatsReply { containers, read_at_ns, host_cpu_ns, cpus }
     host::ContainerStats {
         id, name, cpu_ns, memory_bytes, memory_limit_bytes, pids, received_bytes, sent_bytes, disk_read_bytes, disk_written_bytes,
-        cache_bytes, pids_limit, user_cpu_ns, interfaces, throttled_ns, throttled_periods, cpu_periods, compose_name
+        cache_bytes, pids_limit, user_cpu_ns, interfaces, throttled_ns, throttled_periods, cpu_periods, compose_name, cpu_limit,
+        memory_kills
     }
     host::InterfaceStats {
         name, received_bytes, received_packets, received_errors, received_dropped, sent_bytes, sent_packets, sent_errors,
@@ -339,7 +340,7 @@ classify! {
     }
     host::ContainerConfig {
         name, task, network_mode, networks, ports, publish_all, exposed_ports, restart, auto_remove, stdin_once, options,
-        image_id, attached, image_defaults, docker_form, networks_complete, starts_empty
+        image_id, attached, image_defaults, docker_form, networks_complete, starts_empty, is_for_debug
     }
     host::DockerForm {
         binds, tmpfs, volumes, security, ipc_shareable, cpu_period_us, cpu_quota_us, annotations, network_mode, volume_driver,
@@ -388,7 +389,7 @@ classify! {
     control::SideFigures { requests, errors, unanswered, median_micros, p95_micros }
     control::RebootProgress { state, summary, started_at_ms, ended_at_ms, turns }
     control::RebootTurnProgress { node_id, hostname, phase, phase_name, since_ms, detail }
-    control::UsagePoint { is_known, cpus, memory_bytes, requests_per_second, errors_per_second }
+    control::UsagePoint { is_known, cpus, memory_bytes, requests_per_second, errors_per_second, cpu_limit, throttled, memory_kills }
 }
 
 #[cfg(test)]

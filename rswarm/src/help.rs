@@ -16,8 +16,8 @@ const HEADINGS: &[(&str, &str)] = &[
     ("Access", "context auth user token issuer grant policy audit"),
     (
         "Container",
-        "container run ps logs exec attach commit cp create diff export kill pause port port-forward rename restart \
-         rm start stats stop top unpause update wait",
+        "container run ps logs exec attach commit cp create debug diff export kill pause port port-forward rename \
+         restart rm start stats stop top unpause update wait",
     ),
     (
         "Image",

@@ -681,6 +681,9 @@ fn looks(c: &mut Cluster) -> Result<(), Failed> {
             "NET I/O",
             "BLOCK I/O",
             "PIDS",
+            "CPU LIMIT",
+            "THROTTLED",
+            "OOM KILLS",
             "NODE",
         ],
     )?;

@@ -363,6 +363,7 @@ const FIRST_CONTAINER: &[(&str, &str)] = &[
     ("clients/client/src/stack/send/with_images.rs", "container.image"),
     // Single containers, builds and the services of a Swarm have no companions.
     ("agent/worker/src/containers/", ""),
+    ("agent/worker/src/host_api/debug.rs", ""),
     ("clients/cli/src/command/container/", ""),
     ("clients/cli/src/command/build/", ""),
     ("clients/cli/src/command/migrate/", ""),

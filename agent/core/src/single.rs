@@ -287,7 +287,7 @@ pub enum Event {
         /// How long the program ran, in seconds.
         seconds: u64,
     },
-    /// The kernel ended the program because of its memory limit.
+    /// The kernel has killed a process for lack of memory.
     Oom,
     /// A user stopped the container.
     Stop,

@@ -3,15 +3,22 @@
 use std::collections::BTreeMap;
 
 use model::object::NodeUse;
+use model::throttling::Throttling;
 use model::{Bytes, NanoCpus, TaskId, Timestamp};
 
 /// Resources that a task has used, at one moment.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct UsageSample {
     /// CPU time since the start of the container, in nanoseconds.
     pub cpu_ns: u64,
     /// Memory in use at this moment, in bytes.
     pub memory: u64,
+    /// CPU limit in nano-CPUs; 0: none.
+    pub cpu_limit: u64,
+    /// How long this limit has stopped the task.
+    pub throttling: Throttling,
+    /// Number of processes that the kernel has killed for memory.
+    pub memory_kills: u64,
 }
 
 /// The CPU use in nano-CPUs and the memory use in bytes of each task. Tasks without an earlier sample in `before` are
@@ -75,7 +82,11 @@ mod tests {
 
     #[test]
     fn cpu_use_is_the_difference_between_two_samples() {
-        let counted = |cpu_ns| UsageSample { cpu_ns, memory: 7 };
+        let counted = |cpu_ns| UsageSample {
+            cpu_ns,
+            memory: 7,
+            ..UsageSample::default()
+        };
         let (early, late) = (Timestamp(1_000), Timestamp(6_000));
         let before = [(TaskId(1), (early, counted(4))), (TaskId(2), (early, counted(9)))].into();
         let after = [

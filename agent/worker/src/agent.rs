@@ -35,6 +35,7 @@ use crate::leases::Leases;
 use crate::log_delivery::LogDelivery;
 use crate::manager_contact::ManagerContact;
 use crate::manager_session::CurrentSession;
+use crate::memory_kills::MemoryKills;
 use crate::network::HostNetwork;
 use crate::node_facts::FactFinder;
 use crate::peers::Peers;
@@ -250,6 +251,7 @@ impl Agent {
             health: HealthReports::default(),
             attachments: Attachments::default(),
             events: events.clone(),
+            memory_kills: MemoryKills::open(data("memory-kills"), runtime.clone(), events.clone()),
             logs: LogDelivery::new(
                 runtime.clone(),
                 config.hostname.clone(),
@@ -417,8 +419,10 @@ impl Agent {
         };
         let host = self.parts.host_api.clone();
         let delete = move |name: &str, at: model::Timestamp| host.delete_removed_volume(name, at);
+        let known = containers.clone();
         tokio::select! {
             () = sessions => {}
+            () = tasks.memory_kills.watch(move |id| known.report_memory_kills(id)) => {}
             () = tasks.leases.run() => {}
             () = images.run() => {}
             () = session.keeper.run() => {}

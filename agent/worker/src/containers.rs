@@ -29,7 +29,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use agent_core::single::{Exit, Found, Record};
+use agent_core::single::{Exit, Found, Input, Record};
 use parking_lot::Mutex;
 use prost::Message;
 use proto::host as w;
@@ -40,12 +40,12 @@ use crate::clock::now;
 use crate::container_labels::is_host_container;
 use crate::events::EventLog;
 use crate::records::{self};
-use crate::tasks::{RunningTasks, TaskContext};
+use crate::tasks::{RunningTasks, StopOptions, TaskContext};
 use cluster::ClusterNetworks;
 use entry::{Handled, LiveNetwork, Request, Turn};
 use stored::StoredContainer;
 
-pub(crate) use create::check_memory;
+pub(crate) use create::{check_memory, random};
 pub(crate) use entry::Entry;
 pub(crate) use error::ContainerError;
 pub(crate) use networks::{HostNetworks, message as network_message};
@@ -134,7 +134,15 @@ impl HostContainers {
             tracing::warn!(%error, "cannot restore the network of the running containers");
         }
         for (entry, found, requests) in all {
-            tokio::spawn(worker::run(host.clone(), entry, requests, Some(found)));
+            tokio::spawn(worker::run(host.clone(), entry.clone(), requests, Some(found)));
+            // Its client has lost the connection with the earlier daemon.
+            if entry.config().is_for_debug {
+                let removal = Input::Remove {
+                    force: true,
+                    volumes: true,
+                };
+                tokio::spawn(async move { entry.ask(removal, StopOptions::default()).await });
+            }
         }
         Ok(host)
     }

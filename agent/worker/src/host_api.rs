@@ -4,6 +4,7 @@ mod build;
 mod build_context;
 mod commit;
 mod copy;
+mod debug;
 mod disk_use;
 mod docker;
 mod events;
@@ -212,6 +213,7 @@ impl Host for HostService {
     type PullImageStream = Events<w::ImageEvent>;
     type PushImageStream = Events<w::ImageEvent>;
     type ExecStream = Events<w::ExecOutput>;
+    type DebugStream = Events<w::ExecOutput>;
     type ForwardPortStream = Pin<Box<dyn Stream<Item = Result<w::PortData, Status>> + Send>>;
     type LogsStream = Events<w::LogEntry>;
     type RouteLogsStream = Events<RouteLogPage>;
@@ -632,6 +634,13 @@ impl Host for HostService {
         request: Request<Streaming<w::ExecInput>>,
     ) -> Result<Response<Self::ExecStream>, Status> {
         exec::start(self, request.into_inner()).await
+    }
+
+    async fn debug(
+        &self,
+        request: Request<Streaming<w::ExecInput>>,
+    ) -> Result<Response<Self::DebugStream>, Status> {
+        debug::start(self, request.into_inner()).await
     }
 
     async fn forward_port(

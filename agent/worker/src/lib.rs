@@ -47,6 +47,7 @@ mod containers;
 mod events;
 mod kept_logs;
 mod log_delivery;
+mod memory_kills;
 mod tasks;
 
 // Moves, standbys, snapshots and backups of volumes.

@@ -67,8 +67,10 @@ fn usage(runtime: &Runtime) -> Vec<(ByTask, Stats)> {
 }
 
 fn add_usage(registry: &mut Registry, tasks: &[(ByTask, Stats)]) {
-    let cpu = Family::<ByTask, Counter<f64, AtomicU64>>::default();
-    let [received, sent] = std::array::from_fn(|_| Family::<ByTask, Counter>::default());
+    let [cpu, throttled] = std::array::from_fn(|_| Family::<ByTask, Counter<f64, AtomicU64>>::default());
+    let cpu_limit = Family::<ByTask, Gauge<f64, AtomicU64>>::default();
+    let [received, sent, periods, throttled_periods, kills] =
+        std::array::from_fn(|_| Family::<ByTask, Counter>::default());
     let [memory, limit] = std::array::from_fn(|_| Family::<ByTask, Gauge>::default());
     let signed = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);
     for (task, used) in tasks {
@@ -77,11 +79,46 @@ fn add_usage(registry: &mut Registry, tasks: &[(ByTask, Stats)]) {
         received.get_or_create(task).inc_by(used.network.0);
         sent.get_or_create(task).inc_by(used.network.1);
         memory.get_or_create(task).set(signed(used.memory));
+        kills.get_or_create(task).inc_by(used.memory_kills);
+        if used.cpu_limit > 0 {
+            cpu_limit.get_or_create(task).set(used.cpu_limit as f64 / 1e9);
+            let stopped = Duration::from_nanos(used.throttled_ns);
+            throttled.get_or_create(task).inc_by(stopped.as_secs_f64());
+            periods.get_or_create(task).inc_by(used.cpu_periods);
+            throttled_periods
+                .get_or_create(task)
+                .inc_by(used.throttled_periods);
+        }
         if used.memory_limit > 0 {
             limit.get_or_create(task).set(signed(used.memory_limit));
         }
     }
     registry.register("rswarm_service_cpu_seconds", "CPU time of a task", cpu);
+    registry.register("rswarm_service_cpu_limit_cpus", "CPU limit of a task", cpu_limit);
+    registry.register(
+        "rswarm_service_cpu_throttled_seconds",
+        "Time for which its CPU limit stopped a task, summed over all CPUs",
+        throttled,
+    );
+    for (name, help, counter) in [
+        (
+            "rswarm_service_cpu_periods",
+            "Periods of 100 ms in which a task with a CPU limit ran",
+            periods,
+        ),
+        (
+            "rswarm_service_cpu_throttled_periods",
+            "Periods of 100 ms in which a task reached its CPU limit",
+            throttled_periods,
+        ),
+        (
+            "rswarm_service_memory_kills",
+            "Processes of a task that the kernel killed for memory",
+            kills,
+        ),
+    ] {
+        registry.register(name, help, counter);
+    }
     registry.register(
         "rswarm_service_network_received_bytes",
         "Bytes that a task received",

@@ -1,22 +1,21 @@
 //! Finds what keeps this node from its work, for the heartbeats. They carry the last findings, so a slow look delays none.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use model::Bytes;
 use model::assignment::AssignmentSet;
 use model::node_facts::{DiskFacts, MemoryShortage, NodeFacts};
 use model::object::Task;
 use model::spec::{Mount, Protocol};
-use model::{Bytes, TaskId};
 use parking_lot::Mutex;
 use runtime::ContainerState;
 use tokio::sync::watch;
 
 use crate::blocking::blocking;
-use crate::container_labels::task_of;
 use crate::disk_state::{BrokenDisks, HostDisks};
 use crate::file_servers::FileServers;
 use crate::hardware;
@@ -30,9 +29,6 @@ const DISKS_EVERY: Duration = Duration::from_secs(2);
 const TASKS_EVERY: Duration = Duration::from_secs(10);
 /// A slow look makes the next pause longer: this many times its duration, up to a few of the usual pauses.
 const PAUSE: u32 = 200;
-/// So many kills within [`KILL_WINDOW`] are reported. A single one is no pattern.
-const KILLS: usize = 2;
-const KILL_WINDOW: Duration = Duration::from_secs(15 * 60);
 
 /// The newest findings of this node.
 pub(crate) struct FactFinder {
@@ -90,7 +86,6 @@ impl FactFinder {
     }
 
     async fn watch_tasks(&self, tasks: &Arc<TaskContext>, keeper: &Arc<VolumeKeeper>) {
-        let mut kills = MemoryKills::default();
         let mut pause = DISKS_EVERY;
         loop {
             tokio::time::sleep(pause).await;
@@ -110,8 +105,9 @@ impl FactFinder {
                     .filter(has_copies)
                     .flat_map(|task| own.hidden_folders(task));
                 let hidden = Vec::from_iter(hidden.filter(|folder| is_protected(&folder.volume)));
-                let ids = live().flat_map(|task| task.runtime_ids());
-                let counts = ids.filter_map(|id| Some((own.runtime.memory_kills(&id)?, id)));
+                let is_hit =
+                    |task: &&Arc<Task>| task.runtime_ids().any(|id| own.memory_kills.has_recent(&id));
+                let killed = Vec::from_iter(live().filter(is_hit).map(|task| task.id));
                 let is_deaf = |task: &&Arc<Task>| {
                     assigned
                         .as_ref()
@@ -127,15 +123,14 @@ impl FactFinder {
                 let servers = FileServers::of_host();
                 let deleted = Vec::from_iter(live().flat_map(|task| deleted_folders(&own, &servers, task)));
                 let shortage = memory_shortage(&own, live());
-                (hidden, Vec::from_iter(counts), closed, deleted, shortage)
+                (hidden, killed, closed, deleted, shortage)
             };
-            if let Ok((hidden, counts, closed, deleted, shortage)) = blocking(look).await {
-                let killed = kills.update(counts, Instant::now());
-                if let Some(facts) = self.newest.lock().as_mut() {
-                    (facts.hidden_folders, facts.memory_kills) = (hidden, killed);
-                    (facts.closed_ports, facts.deleted_folders) = (closed, deleted);
-                    facts.memory_shortage = shortage;
-                }
+            if let Ok((hidden, killed, closed, deleted, shortage)) = blocking(look).await
+                && let Some(facts) = self.newest.lock().as_mut()
+            {
+                (facts.hidden_folders, facts.memory_kills) = (hidden, killed);
+                (facts.closed_ports, facts.deleted_folders) = (closed, deleted);
+                facts.memory_shortage = shortage;
             }
             pause = (began.elapsed() * PAUSE).clamp(TASKS_EVERY, 6 * TASKS_EVERY);
         }
@@ -232,49 +227,4 @@ fn deleted_folders(tasks: &TaskContext, servers: &FileServers, task: &Task) -> V
         .filter(|claim| !servers.serve(&tasks.volumes.path(&claim.name)));
     let deleted = local.filter(|claim| runs() && tasks.volumes.detect_loss_under_task(claim));
     deleted.map(|claim| claim.name.clone()).collect()
-}
-
-/// For each running container: the kernel's count of its kills for memory, and the times at which the last ones were seen.
-#[derive(Default)]
-struct MemoryKills(BTreeMap<String, (u64, VecDeque<Instant>)>);
-
-impl MemoryKills {
-    /// Takes the present counts, and returns the tasks with several recent kills.
-    fn update(&mut self, counts: Vec<(u64, String)>, now: Instant) -> Vec<TaskId> {
-        let mut before = std::mem::take(&mut self.0);
-        for (count, id) in counts.into_iter().filter(|(count, _)| *count > 0) {
-            let (known, mut times) = before.remove(&id).unwrap_or_default();
-            times.extend((known..count).take(KILLS).map(|_| now));
-            times.drain(..times.len().saturating_sub(KILLS));
-            self.0.insert(id, (count, times));
-        }
-        let is_repeated = |times: &VecDeque<Instant>| times.len() == KILLS && now - times[0] < KILL_WINDOW;
-        let repeated = self.0.iter().filter(|(_, (_, times))| is_repeated(times));
-        repeated.filter_map(|(id, _)| task_of(id)).collect()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_several_recent_kills_are_reported() {
-        let (mut kills, start, task) = (MemoryKills::default(), Instant::now(), TaskId(7));
-        for (minute, count, is_reported) in [
-            (0, 0, false),
-            (1, 1, false),
-            (2, 2, true),
-            (15, 2, true),
-            (17, 2, false),
-            (40, 3, false),
-            (41, 9, true),
-        ] {
-            let found = kills.update(
-                vec![(count, task.runtime_id(""))],
-                start + Duration::from_secs(60 * minute),
-            );
-            assert_eq!(found == [task], is_reported, "minute {minute}");
-        }
-    }
 }

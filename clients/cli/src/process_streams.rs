@@ -114,7 +114,22 @@ impl Connection {
     ///
     /// # Errors
     /// [`Fail`] if the process cannot start or has already ended, or if its node cannot be reached.
-    pub(crate) async fn open(host: &mut RemoteHost, mut start: ExecStart) -> Result<Self, Fail> {
+    pub(crate) async fn open(host: &mut RemoteHost, start: ExecStart) -> Result<Self, Fail> {
+        Self::through(|input| host.exec(input), start).await
+    }
+
+    /// As [`Self::open`], for a new container beside that of `start`.
+    pub(crate) async fn open_debug(host: &mut RemoteHost, start: ExecStart) -> Result<Self, Fail> {
+        Self::through(|input| host.debug(input), start).await
+    }
+
+    async fn through<F>(
+        call: impl FnOnce(ReceiverStream<ExecInput>) -> F,
+        mut start: ExecStart,
+    ) -> Result<Self, Fail>
+    where
+        F: Future<Output = Result<tonic::Response<tonic::Streaming<ExecOutput>>, tonic::Status>>,
+    {
         start.size = Some(size());
         let (interactive, tty) = (start.stdin, start.tty);
         let (sender, receiver) = mpsc::channel(QUEUE);
@@ -123,7 +138,7 @@ impl Connection {
             ..ExecInput::default()
         };
         sender.send(first).await.map_err(|e| Fail::new(e.to_string()))?;
-        let output = host.exec(ReceiverStream::new(receiver)).await?.into_inner();
+        let output = call(ReceiverStream::new(receiver)).await?.into_inner();
         Ok(Self {
             sender,
             output,

@@ -247,10 +247,12 @@ fn watch(plan: LaunchPlan, mut child: Child, caller: UnixStream) -> i32 {
     sys::trim_allocator();
     let status = pump(&child, &cgroups, &mut writer, &mut clients, lease);
     let (code, signal) = sys::decode(status);
+    let memory_kills = cgroup::oom_kills(&cgroups);
     let exit = ExitStatus {
         code: Some(code),
         signal,
-        oom_killed: cgroup::oom_kills(&cgroups) > 0,
+        oom_killed: memory_kills > 0,
+        memory_kills,
         finished_ms: state_dir::now_ms(),
     };
     let written = state_dir::write(&dir, EXIT, &exit, true);

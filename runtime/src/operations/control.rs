@@ -117,10 +117,12 @@ impl Runtime {
             .ok()
             .flatten()
             .map(|known| known.cgroups);
+        let memory_kills = cgroups.as_ref().map_or(0, cgroup::oom_kills);
         let exit = ExitStatus {
             code: code.map(|(c, _)| c),
             signal: code.and_then(|(_, s)| s),
-            oom_killed: cgroups.as_ref().is_some_and(|plan| cgroup::oom_kills(plan) > 0),
+            oom_killed: memory_kills > 0,
+            memory_kills,
             finished_ms: state_dir::now_ms(),
         };
         if !dir.exists() {

@@ -12,6 +12,8 @@ pub struct Stats {
     pub cpu_ns: u64,
     /// Part of `cpu_ns` that programs used outside of the kernel.
     pub user_cpu_ns: u64,
+    /// CPU limit in billionths of a CPU; 0: no limit.
+    pub cpu_limit: u64,
     /// Number of periods in which the container had a CPU limit and processes that could run.
     pub cpu_periods: u64,
     /// Number of these periods in which the container reached its CPU limit.
@@ -24,6 +26,8 @@ pub struct Stats {
     pub cache_bytes: u64,
     /// Memory limit in bytes; 0: no limit.
     pub memory_limit: u64,
+    /// Number of processes that the kernel has killed for lack of memory.
+    pub memory_kills: u64,
     /// Number of processes and threads in the container.
     pub pids: u64,
     /// Maximum number of processes and threads; 0: no limit.
@@ -118,6 +122,13 @@ fn interfaces(text: &str) -> Vec<InterfaceStats> {
         .collect()
 }
 
+/// Returns a CPU limit in billionths of a CPU. `text` has the quota and the period; "no limit" is -1 on v1 and "max" on v2.
+fn cpu_limit(text: &str) -> Option<u64> {
+    let mut numbers = text.split_whitespace().map(|word| word.parse::<u64>().ok());
+    let (quota, period) = (numbers.next()??, numbers.next()??);
+    quota.saturating_mul(1_000_000_000).checked_div(period)
+}
+
 /// Reads the resource usage of a container. `pid` is the first process of the container: its folder in /proc has the
 /// network counters.
 pub(crate) fn read(plan: &CgroupPlan, pid: u32) -> Stats {
@@ -129,10 +140,17 @@ pub(crate) fn read(plan: &CgroupPlan, pid: u32) -> Stats {
     let bounded = |n: u64| if n >= 1 << 62 { 0 } else { n };
     let interfaces = interfaces(&fs::read_to_string(format!("/proc/{pid}/net/dev")).unwrap_or_default());
     let sum = |count: fn(&InterfaceStats) -> u64| interfaces.iter().map(count).fold(0, u64::saturating_add);
+    let quota: &[&str] = if plan.v2 {
+        &["cpu.max"]
+    } else {
+        &["cpu.cfs_quota_us", "cpu.cfs_period_us"]
+    };
     // The container may run between two reads. So each part is read before its whole, which it then never exceeds.
     let common = Stats {
         throttled_periods: part("cpu.stat", "nr_throttled"),
         cpu_periods: part("cpu.stat", "nr_periods"),
+        cpu_limit: cpu_limit(&String::from_iter(quota.iter().copied().filter_map(text))).unwrap_or(0),
+        memory_kills: cgroup::oom_kills(plan),
         pids: read("pids.current").unwrap_or(0),
         pids_limit: read("pids.max").unwrap_or(0),
         network: (sum(|i| i.received_bytes), sum(|i| i.sent_bytes)),
@@ -176,6 +194,57 @@ pub(crate) fn read(plan: &CgroupPlan, pid: u32) -> Stats {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn limits_throttling_and_kills_are_read_from_both_versions() {
+        let v1 = |quota| {
+            vec![
+                ("cpu.cfs_quota_us", quota),
+                ("cpu.cfs_period_us", "100000\n"),
+                ("cpu.stat", "nr_periods 9\nnr_throttled 4\nthrottled_time 7000\n"),
+                (
+                    "memory.oom_control",
+                    "oom_kill_disable 0\nunder_oom 0\noom_kill 3\n",
+                ),
+            ]
+        };
+        let v2 = |max| {
+            vec![
+                ("cpu.max", max),
+                (
+                    "cpu.stat",
+                    "usage_usec 1\nnr_periods 9\nnr_throttled 4\nthrottled_usec 7\n",
+                ),
+                ("memory.events", "max 40\noom 5\noom_kill 3\noom_group_kill 0\n"),
+            ]
+        };
+        for (is_v2, files, limit) in [
+            (false, v1("50000\n"), 500_000_000),
+            (false, v1("-1\n"), 0),
+            (true, v2("250000 100000\n"), 2_500_000_000),
+            (true, v2("max 100000\n"), 0),
+        ] {
+            let folder = tempfile::tempdir().expect("a folder");
+            for (name, text) in &files {
+                fs::write(folder.path().join(name), text).expect("a file");
+            }
+            let plan = CgroupPlan {
+                v2: is_v2,
+                folders: vec![folder.path().to_owned()],
+                writes: Vec::new(),
+                devices: Vec::new(),
+                outlives: false,
+            };
+            let found = read(&plan, 0);
+            let figures = (
+                found.cpu_limit,
+                found.throttled_periods,
+                found.throttled_ns,
+                found.memory_kills,
+            );
+            assert_eq!(figures, (limit, 4, 7_000, 3), "{files:?}");
+        }
+    }
 
     #[test]
     fn disks_are_summed_in_both_formats() {

@@ -121,6 +121,9 @@ pub struct ExitStatus {
     pub signal: Option<i32>,
     /// Whether the kernel killed a process of the container because of its memory limit.
     pub oom_killed: bool,
+    /// Number of these processes. It is 0 in the records of earlier releases.
+    #[serde(default)]
+    pub memory_kills: u64,
     /// Time of the end, in milliseconds since 1970.
     pub finished_ms: u64,
 }
@@ -132,6 +135,7 @@ impl ExitStatus {
             code: None,
             signal: None,
             oom_killed: false,
+            memory_kills: 0,
             finished_ms: now_ms(),
         }
     }

@@ -51,7 +51,7 @@ pub(super) fn check_is_free(all: &All<'_>, name: &str) -> Result<(), ContainerEr
 }
 
 /// Random bytes as a number.
-pub(super) fn random() -> Result<u128, ContainerError> {
+pub(crate) fn random() -> Result<u128, ContainerError> {
     let mut bytes = [0; 16];
     getrandom::fill(&mut bytes)
         .map_err(|e| ContainerError::Internal(format!("the kernel gives no random numbers: {e}")))?;
@@ -99,14 +99,15 @@ fn check_program(spec: &proto::types::ContainerSpec) -> Result<(), ContainerErro
 }
 
 /// Refuses the settings that only a task can have.
-fn check_needs_no_task(task: &model::spec::TaskSpec) -> Result<(), ContainerError> {
+fn check_needs_no_task(task: &model::spec::TaskSpec, is_for_debug: bool) -> Result<(), ContainerError> {
     let spec = &task.container;
     let is_scratch =
         |mount: &model::spec::Mount| matches!(mount.kind, model::spec::MountKind::Scratch { .. });
     let rows = [
         (!task.companions.is_empty(), "companions"),
         (task.share_processes, "share_processes"),
-        (task.own_users, "a user namespace"),
+        // A debug container joins that of its target.
+        (task.own_users && !is_for_debug, "a user namespace"),
         (spec.mounts.iter().any(is_scratch), "scratch folders"),
         (!spec.secrets.is_empty(), "secrets"),
         (spec.options.expand_variables, "expand_variables"),
@@ -245,7 +246,7 @@ impl HostContainers {
         add_volumes_of_others(self, &mut config)?;
         check_mount_points(&config)?;
         let spec = config.spec()?;
-        check_needs_no_task(&spec)?;
+        check_needs_no_task(&spec, config.is_for_debug)?;
         self.check_no_twin(&spec.container.labels)?;
         if !std::mem::take(&mut config.starts_empty) {
             warnings.extend(super::empty_volumes::check(&self.tasks, &spec).await?);

@@ -8,7 +8,7 @@ use std::time::Duration;
 use agent_core::single::{Found, Phase};
 use model::compose_names::ProjectContainer;
 use model::object::Task;
-use model::spec::ContainerSpec;
+use model::spec::{ContainerSpec, TaskSpec};
 use runtime::{ContainerInfo, ContainerState};
 
 use super::networks::DEFAULT_NETWORK;
@@ -211,11 +211,16 @@ impl HostContainers {
 
     /// The spec of a container, also of one that belongs to a task.
     pub(crate) fn spec(&self, container: &str) -> ContainerSpec {
+        let spec = self.whole_spec(container);
+        spec.map(|spec| spec.container.clone()).unwrap_or_default()
+    }
+
+    /// As [`Self::spec`], with the settings of its task. Absent if this host does not know them.
+    pub(crate) fn whole_spec(&self, container: &str) -> Option<Arc<TaskSpec>> {
         let own = self
             .get(container)
             .and_then(|entry| Some(entry.described(&[]).ok()?.spec));
-        let spec = own.or_else(|| Some(self.last_known_task(container)?.spec.clone()));
-        spec.map(|spec| spec.container.clone()).unwrap_or_default()
+        own.or_else(|| Some(self.last_known_task(container)?.spec.clone()))
     }
 
     /// The signal and the grace period for the stop of a container, also of one that belongs to a task.
@@ -304,6 +309,15 @@ impl HostContainers {
         let task = self.last_known_task(container)?;
         let own = ProjectContainer::of_view(&task)?;
         compose_name(own, &task).filter(|_| self.stands_for_slot(&task, own.companion))
+    }
+
+    /// Adds the events for new kills for memory in a container, also in one that belongs to a task.
+    pub(crate) fn report_memory_kills(&self, container: &str) {
+        if let Some(entry) = self.get(container) {
+            self.tasks.memory_kills.report(container, &entry);
+        } else if let Some(task) = self.last_known_task(container) {
+            self.tasks.memory_kills.report(container, &task);
+        }
     }
 
     /// Adds an event about a container, also about one that belongs to a task.

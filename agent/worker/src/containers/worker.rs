@@ -185,6 +185,7 @@ impl Worker {
                 tokio::spawn(async move { host.cluster.leave_if_ended(&entry).await });
             }
             Effect::Remove { volumes } => return self.remove(volumes).await,
+            Effect::Emit(Event::Oom) => host.tasks.memory_kills.report(&entry.id, entry),
             Effect::Emit(event) => host.events.program(entry, event),
         }
         None

@@ -28,13 +28,24 @@ const SILENCE: Duration = Duration::from_secs(1);
 /// Exit code of a process that could not start.
 const NOT_RUN: i32 = 126;
 /// Exit code of a process that the daemon has killed.
-const KILLED: i32 = 128 + libc::SIGKILL;
+pub(super) const KILLED: i32 = 128 + libc::SIGKILL;
 
 type Output = Box<dyn AsyncRead + Send + Unpin>;
-type Sender = mpsc::Sender<Result<w::ExecOutput, Status>>;
+pub(super) type Sender = mpsc::Sender<Result<w::ExecOutput, Status>>;
 
-fn clip(n: u32) -> u16 {
+pub(super) fn clip(n: u32) -> u16 {
     u16::try_from(n).unwrap_or(u16::MAX)
+}
+
+/// Reads what a client wants to run.
+pub(super) async fn first_message(input: &mut Streaming<w::ExecInput>) -> Result<w::ExecStart, Status> {
+    let first = tokio::time::timeout(START_LIMIT, input.message());
+    let first = first
+        .await
+        .map_err(|_| Status::deadline_exceeded("the client did not send the command to run in time"))??;
+    first.and_then(|m| m.start).ok_or_else(|| {
+        Status::invalid_argument("the first message of the request must contain the command to run")
+    })
 }
 
 /// Runs a process in a container, and returns the stream of its output. If the client disconnects, the process is
@@ -43,13 +54,7 @@ pub(super) async fn start(
     host: &HostService,
     mut input: Streaming<w::ExecInput>,
 ) -> Result<Response<Events<w::ExecOutput>>, Status> {
-    let first = tokio::time::timeout(START_LIMIT, input.message());
-    let first = first
-        .await
-        .map_err(|_| Status::deadline_exceeded("the client did not send the command to run in time"))??;
-    let start = first.and_then(|m| m.start).ok_or_else(|| {
-        Status::invalid_argument("the first message of the request must contain the command to run")
-    })?;
+    let start = first_message(&mut input).await?;
     let place = admit(&host.exec_slots, 1, "processes started by exec")?;
     let prepared = match start.exec.as_str() {
         "" => None,
@@ -104,7 +109,7 @@ pub(super) async fn start(
                 drop(client);
                 match session {
                     Ok(Some(session)) => {
-                        carry(session, input, Client::attached(sender), None, place).await;
+                        carry_attached(session, input, sender, place).await;
                     }
                     Ok(None) => tell_end(&entry, &sender).await,
                     Err(status) => drop(sender.send(Err(status)).await),
@@ -234,7 +239,7 @@ pub(super) fn resize(host: &HostService, r: &w::ResizeTerminalRequest) -> Result
     resized.map_err(|e| Status::failed_precondition(format!("cannot resize container {}: {e}", info.id)))
 }
 
-fn status(error: &ExecError) -> Status {
+pub(super) fn status(error: &ExecError) -> Status {
     match error {
         ExecError::NotRunning { .. } | ExecError::Attach { .. } => Status::failed_precondition(chain(error)),
         ExecError::Config { .. } => Status::invalid_argument(chain(error)),
@@ -261,7 +266,7 @@ async fn attach_at_start(
 
 /// Attaches to the program of a container, with its input if the client sends any. Returns `None` if the program has ended. Its output
 /// waits for its first client, so this client misses none.
-fn attach(runtime: &Runtime, id: &str, stdin: bool) -> Result<Option<ExecSession>, ExecError> {
+pub(super) fn attach(runtime: &Runtime, id: &str, stdin: bool) -> Result<Option<ExecSession>, ExecError> {
     let attached = if stdin {
         runtime.attach(id)
     } else {
@@ -314,6 +319,16 @@ impl Client {
             on_leave: OnLeave::Detach,
         }
     }
+}
+
+/// Carries the streams of the first process of a container, until it ends or the client leaves.
+pub(super) async fn carry_attached(
+    session: ExecSession,
+    input: Streaming<w::ExecInput>,
+    sender: Sender,
+    place: OwnedSemaphorePermit,
+) {
+    carry(session, input, Client::attached(sender), None, place).await;
 }
 
 async fn carry(

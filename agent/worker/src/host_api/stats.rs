@@ -62,6 +62,8 @@ pub(super) async fn stats(host: &HostService, r: w::StatsRequest) -> Result<w::S
                 throttled_ns: used.throttled_ns,
                 throttled_periods: used.throttled_periods,
                 cpu_periods: used.cpu_periods,
+                cpu_limit: Some(used.cpu_limit),
+                memory_kills: Some(used.memory_kills),
             })
         });
         w::StatsReply {

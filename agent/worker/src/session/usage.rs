@@ -25,7 +25,7 @@ const REPORT_MAX: usize = 10_000;
 const NODE_EVERY: Duration = Duration::from_secs(10);
 /// The resource use of the node is computed from two samples that are this many intervals apart: half a minute.
 const NODE_SAMPLES: usize = 3;
-/// Maximum number of tasks whose use a heartbeat carries, so that it stays below 100 KB.
+/// Maximum number of tasks whose use a heartbeat carries, so that it stays below 128 KB.
 const HEARTBEAT_TASKS_MAX: usize = 2_000;
 
 /// Measures the resource use of the tasks on this host.
@@ -76,7 +76,7 @@ impl UsageMeter {
             before = with_time(samples, now);
             let request = w::ReportUsageRequest {
                 session: manager.session.clone(),
-                usage: to_wire(usage, REPORT_MAX),
+                usage: usage.into_iter().take(REPORT_MAX).map(to_wire).collect(),
             };
             // If the session is over, its heartbeats end it. Otherwise the next report follows soon.
             if let Err(status) = manager.client.report_usage(request).await {
@@ -97,7 +97,8 @@ impl UsageMeter {
                 // A new task has no CPU use yet. Without its memory, each rollout would look like an outage.
                 let new = samples.iter().filter(|(task, _)| !last.contains_key(task));
                 each.extend(new.map(|(task, sample)| (*task, 0, sample.memory)));
-                let tasks = to_wire(each, HEARTBEAT_TASKS_MAX);
+                let tasks = each.into_iter().take(HEARTBEAT_TASKS_MAX);
+                let tasks = tasks.map(|used| with_limits(used, last, &samples, now)).collect();
                 self.news.send_replace(Some(w::UsageOfTasks { tasks }));
             }
             if earlier.len() == NODE_SAMPLES
@@ -118,19 +119,16 @@ impl UsageMeter {
         let samples = blocking(move || {
             let running =
                 (runtime.list().into_iter()).filter(|i| matches!(i.state, ContainerState::Running { .. }));
-            let samples = running.filter_map(|info| {
-                let used = runtime.stats(&info.id)?;
-                let sample = UsageSample {
-                    cpu_ns: used.cpu_ns,
-                    memory: used.memory,
-                };
-                Some((task_of(&info.id)?, sample))
-            });
-            let mut sums = BTreeMap::new();
+            let samples = running.filter_map(|info| Some((task_of(&info.id)?, runtime.stats(&info.id)?)));
+            let mut sums = BTreeMap::<_, UsageSample>::new();
             for (task, own) in samples {
-                let sum = sums.entry(task).or_insert(UsageSample { cpu_ns: 0, memory: 0 });
+                let sum = sums.entry(task).or_default();
                 sum.cpu_ns += own.cpu_ns;
                 sum.memory += own.memory;
+                sum.cpu_limit += own.cpu_limit;
+                sum.throttling.ns += own.throttled_ns;
+                sum.throttling.periods += own.throttled_periods;
+                sum.memory_kills += own.memory_kills;
             }
             sums
         });
@@ -138,13 +136,33 @@ impl UsageMeter {
     }
 }
 
-fn to_wire(usage: Vec<(TaskId, u64, u64)>, limit: usize) -> Vec<w::TaskUsage> {
-    let one = |(task, nano_cpus, memory_bytes): (TaskId, u64, u64)| w::TaskUsage {
+fn to_wire((task, nano_cpus, memory_bytes): (TaskId, u64, u64)) -> w::TaskUsage {
+    w::TaskUsage {
         task: task.to_string(),
         nano_cpus,
         memory_bytes,
-    };
-    usage.into_iter().take(limit).map(one).collect()
+        ..w::TaskUsage::default()
+    }
+}
+
+/// The use of a task, and how its limits have hit it.
+fn with_limits(
+    used: (TaskId, u64, u64),
+    before: &BTreeMap<TaskId, (Timestamp, UsageSample)>,
+    samples: &BTreeMap<TaskId, UsageSample>,
+    now: Timestamp,
+) -> w::TaskUsage {
+    let sample = samples.get(&used.0).copied().unwrap_or_default();
+    let throttled = before.get(&used.0).map_or(0, |(at, earlier)| {
+        let passed_ns = u64::try_from(now.since(*at).as_nanos()).unwrap_or(u64::MAX);
+        sample.throttling.share_since(earlier.throttling, passed_ns)
+    });
+    w::TaskUsage {
+        cpu_limit: sample.cpu_limit,
+        throttled,
+        memory_kills: sample.memory_kills,
+        ..to_wire(used)
+    }
 }
 
 /// Adds the present time to samples, so that they can be compared with later ones.

@@ -25,6 +25,7 @@ use crate::kept_logs::KeptLogs;
 use crate::leases::Leases;
 use crate::log_delivery::LogDelivery;
 use crate::manager_contact::ManagerContact;
+use crate::memory_kills::MemoryKills;
 use crate::network::TaskNetwork;
 use crate::secret_drivers::SecretDrivers;
 use crate::volume_gates::VolumeWriters;
@@ -61,6 +62,7 @@ pub(crate) struct TaskContext {
     pub(crate) logs: Arc<LogDelivery>,
     pub(crate) kept_logs: Arc<KeptLogs>,
     pub(crate) events: Arc<EventLog>,
+    pub(crate) memory_kills: Arc<MemoryKills>,
     pub(crate) unsent_copies: UnsentCopies,
     pub(crate) cache: AssignmentCache,
     /// The workers of all tasks. When the agent stops, each worker ends after its current step.

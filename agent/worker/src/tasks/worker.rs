@@ -806,13 +806,12 @@ impl Worker {
             seconds: ran_ms.unwrap_or(0) / 1000,
         };
         let was_stopped = self.local.seen == Seen::Stopping;
-        for event in [
-            oom.then_some(Event::Oom),
-            Some(die),
-            was_stopped.then_some(Event::Stop),
-        ]
-        .into_iter()
-        .flatten()
+        if oom {
+            (self.context.memory_kills).report(&self.task.runtime_id(), &self.task);
+        }
+        for event in [Some(die), was_stopped.then_some(Event::Stop)]
+            .into_iter()
+            .flatten()
         {
             self.context.events.program(&self.task, event);
         }

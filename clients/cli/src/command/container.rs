@@ -3,6 +3,7 @@
 pub(super) mod attached;
 pub(super) mod change;
 mod create;
+mod debug;
 mod files;
 mod flags;
 mod image;
@@ -17,6 +18,7 @@ mod targets;
 mod update;
 mod wait;
 
+pub(crate) use self::debug::{DebugArgs, debug};
 pub(crate) use self::files::{ExportArgs, export};
 pub(crate) use self::flags::{ResourceFlags, volume};
 pub(crate) use self::inspect::inspect_one;

@@ -73,6 +73,8 @@ pub(crate) enum Command {
     Status(status::Args),
     /// Show the cluster in a browser
     Console(console::Args),
+    /// Run a shell or another tool beside a task on any node
+    Debug(container::DebugArgs),
     /// Forward local ports to a task on any node
     PortForward(port_forward::PortForwardArgs),
     /// Manage the cluster
@@ -206,6 +208,7 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
         Command::Down(a) => compose::down::run(client, a.project.options()?, &a.services, a.options).await,
         Command::Compose(a) => Box::pin(compose::run(client, *a)).await,
         Command::Status(a) => status::run(client, a).await,
+        Command::Debug(a) => Box::pin(container::debug(client, a)).await,
         Command::PortForward(a) => Box::pin(port_forward::run(client, a)).await,
         Command::Console(a) => console::run(client, a).await,
         Command::Swarm(c) => swarm::run(client, c).await,

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use model::NodeId;
+use model::throttling::Throttling;
 use proto::control::GetInfoRequest;
 use proto::host::{ContainerStats, StatsReply, StatsRequest};
 use serde_json::{Value, json};
@@ -224,7 +225,7 @@ async fn take_sample(
 }
 
 fn columns(several: bool) -> &'static [(&'static str, &'static str)] {
-    const ALL: [(&str, &str); 9] = [
+    const ALL: [(&str, &str); 12] = [
         ("CONTAINER ID", "Shown"),
         ("NAME", "Name"),
         ("CPU %", "CPUPerc"),
@@ -233,9 +234,12 @@ fn columns(several: bool) -> &'static [(&'static str, &'static str)] {
         ("NET I/O", "NetIO"),
         ("BLOCK I/O", "BlockIO"),
         ("PIDS", "PIDs"),
+        ("CPU LIMIT", "CPULimit"),
+        ("THROTTLED", "Throttled"),
+        ("OOM KILLS", "OOMKills"),
         ("NODE", "Node"),
     ];
-    if several { &ALL } else { &ALL[..8] }
+    if several { &ALL } else { &ALL[..11] }
 }
 
 fn shown_name(stats: &ContainerStats) -> &str {
@@ -270,12 +274,27 @@ fn row(then: &ContainerStats, now: &ContainerStats, wall_ns: u64, node: &str, no
         // Some kernels do not count disk usage. That must not look like 0 bytes.
         _ => "--".into(),
     };
+    let throttling = |stats: &ContainerStats| Throttling {
+        ns: stats.throttled_ns,
+        periods: stats.throttled_periods,
+    };
+    let throttled = f64::from(throttling(now).share_since(throttling(then), wall_ns)) / 10.0;
+    // A node of an earlier release reports neither the limit nor the kills. The limit has the unit of the use.
+    let cpu_limit = match now.cpu_limit {
+        None => "--".into(),
+        Some(0) => "none".into(),
+        Some(limit) => format!("{}%", limit as f64 / 1e7),
+    };
+    let kills = now
+        .memory_kills
+        .map_or_else(|| "--".into(), |kills| kills.to_string());
     json!({
         "Container": now.id, "ID": now.id, "Shown": render::short(&now.id, no_trunc), "Name": shown_name(now),
         "CPUPerc": format!("{cpu:.2}%"), "MemPerc": format!("{memory:.2}%"),
         "MemUsage": format!("{} / {}", binary(now.memory_bytes), binary(now.memory_limit_bytes)),
         "NetIO": format!("{} / {}", decimal(now.received_bytes), decimal(now.sent_bytes)),
         "BlockIO": disk, "PIDs": now.pids.to_string(), "Node": node,
+        "CPULimit": cpu_limit, "Throttled": format!("{throttled:.0}%"), "OOMKills": kills,
     })
 }
 
@@ -292,6 +311,10 @@ mod tests {
             memory_bytes: 64 << 20,
             memory_limit_bytes: 256 << 20,
             pids: 3,
+            cpu_limit: Some(1_500_000_000),
+            throttled_ns: cpu_ns / 6,
+            throttled_periods: cpu_ns / 100_000_000,
+            memory_kills: Some(2),
             received_bytes: 1500,
             sent_bytes: 2_000_000,
             disk_read_bytes: Some(0),
@@ -317,11 +340,17 @@ mod tests {
             ("NetIO", "1.5kB / 2MB"),
             ("BlockIO", "0B / 4.1kB"),
             ("PIDs", "3"),
+            ("CPULimit", "150%"),
+            ("Throttled", "25%"),
+            ("OOMKills", "2"),
             ("Name", "shop-web-1"),
             ("Node", "h1"),
         ] {
             assert_eq!(row[field], wanted, "{field}");
         }
+        let of_old_node = ContainerStats::default();
+        let unknown = super::row(&of_old_node, &of_old_node, 1, "", false);
+        assert_eq!([&unknown["CPULimit"], &unknown["OOMKills"]], ["--"; 2]);
         let mut uncounted = stats(0);
         uncounted.disk_read_bytes = None;
         assert_eq!(super::row(&stats(0), &uncounted, 1, "", false)["BlockIO"], "--");

@@ -1,4 +1,4 @@
-//! Charts of the use of CPU and memory, and of requests and errors.
+//! Charts of the use of CPU and memory, of requests and errors, and of the effects of limits.
 
 use std::fmt::Write;
 
@@ -20,6 +20,8 @@ const DECIMAL: &[f64] = &[2.0, 2.0, 2.5];
 /// One figure of the points.
 struct Series {
     name: &'static str,
+    /// The chart appears if this holds for any point.
+    is_shown: fn(&UsagePoint) -> bool,
     value: fn(&UsagePoint) -> f64,
     words: fn(f64) -> String,
     /// The scale reaches at least this value, so that noise does not look like load.
@@ -29,9 +31,10 @@ struct Series {
 }
 
 #[expect(clippy::cast_possible_truncation, reason = "the value was a whole number")]
-const SERIES: [Series; 4] = [
+const SERIES: [Series; 7] = [
     Series {
         name: "CPU",
+        is_shown: |_| true,
         value: |point| point.cpus,
         words: |cpus| format!("{cpus:.2} CPUs"),
         least_top: 0.1,
@@ -39,6 +42,7 @@ const SERIES: [Series; 4] = [
     },
     Series {
         name: "Memory",
+        is_shown: |_| true,
         value: |point| point.memory_bytes as f64,
         words: |bytes| memory(bytes as u64),
         least_top: 1_048_576.0,
@@ -46,6 +50,7 @@ const SERIES: [Series; 4] = [
     },
     Series {
         name: "Requests",
+        is_shown: |point| point.requests_per_second > 0.0,
         value: |point| point.requests_per_second,
         words: |rate| routes::rate(rate) + "/s",
         least_top: 1.0,
@@ -53,10 +58,35 @@ const SERIES: [Series; 4] = [
     },
     Series {
         name: "Errors",
+        is_shown: |point| point.requests_per_second > 0.0,
         value: |point| point.errors_per_second,
         words: |rate| routes::rate(rate) + "/s",
         least_top: 1.0,
         factors: DECIMAL,
+    },
+    Series {
+        name: "CPU limit",
+        is_shown: |point| point.cpu_limit > 0.0,
+        value: |point| point.cpu_limit,
+        words: |cpus| format!("{cpus:.2} CPUs"),
+        least_top: 0.1,
+        factors: DECIMAL,
+    },
+    Series {
+        name: "Throttled",
+        is_shown: |point| point.cpu_limit > 0.0,
+        value: |point| (point.throttled * 100.0).round(),
+        words: |share| format!("{share:.0} %"),
+        least_top: 100.0,
+        factors: DECIMAL,
+    },
+    Series {
+        name: "Kills for memory",
+        is_shown: |point| point.memory_kills > 0.0,
+        value: |point| point.memory_kills.ceil(),
+        words: |kills| format!("{kills:.0}"),
+        least_top: 2.0,
+        factors: &[2.0],
     },
 ];
 
@@ -84,7 +114,7 @@ fn deploy_marks(deploys: &[DeployMark], first_ms: u64, step_ms: u64, count: usiz
     }
 }
 
-/// The charts of a history. Requests and errors have one only if there was a request. Empty if the daemon gave no history.
+/// The charts of a history. Empty if the daemon gave no history.
 pub(crate) fn charts(history: Option<&UsageHistoryReply>, is_day: bool) -> Markup {
     let Some(UsageHistoryReply {
         points,
@@ -105,7 +135,7 @@ pub(crate) fn charts(history: Option<&UsageHistoryReply>, is_day: bool) -> Marku
         "{} ago",
         rough_duration(step_ms.saturating_mul(points.len() as u64) / 1000).to_lowercase()
     );
-    let has_requests = points.iter().any(|point| point.requests_per_second > 0.0);
+    let shown = SERIES.iter().filter(|series| points.iter().any(series.is_shown));
     html! {
         section.card {
             header {
@@ -118,7 +148,7 @@ pub(crate) fn charts(history: Option<&UsageHistoryReply>, is_day: bool) -> Marku
             }
             @if points.iter().any(|point| point.is_known) {
                 .charts data-first=(first_ms) data-step=(step_ms) {
-                    @for series in &SERIES[..if has_requests { 4 } else { 2 }] { (chart(series, points, &start, &marks)) }
+                    @for series in shown { (chart(series, points, &start, &marks)) }
                 }
             } @else {
                 p.muted { "No figures yet. The first ones come about half a minute after a task starts." }
@@ -141,7 +171,7 @@ fn chart(series: &Series, points: &[UsagePoint], start: &str, marks: &Markup) ->
     );
     let peak = (series.words)(peak);
     html! {
-        figure class={ "chart " (series.name.to_lowercase()) } {
+        figure class={ "chart " (series.name.to_lowercase().replace(' ', "-")) } {
             figcaption { span { (series.name) } strong { (newest) } span.muted { "peak " (peak) } }
             .scale aria-hidden="true" { span { ((series.words)(top)) } span { ((series.words)(top / 2.0)) } span { "0" } }
             svg viewBox={ "0 0 " (values.len()) " " (HEIGHT) } preserveAspectRatio="none" role="img" data-values=(words.join("|"))

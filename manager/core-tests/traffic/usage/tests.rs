@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use manager_core::state::State;
 use manager_core::traffic::autoscale::TaskUsage;
-use manager_core::traffic::usage::{PastUse, PresentUse, SeriesId, UsageSpan};
+use manager_core::traffic::usage::{LimitEffects, PastUse, PresentUse, SeriesId, UsageSpan};
 use manager_core::traffic::{RequestCounts, TrafficReport};
 use model::spec::Route;
 use model::{Bytes, NanoCpus, NodeId, Timestamp};
@@ -54,6 +54,14 @@ fn the_reports_of_nodes_become_the_use_of_services_and_nodes() {
     let routes = vec![(web.routes[0].name(), counts.clone()), ("other".into(), counts)];
     let services = Vec::new();
     present.take_traffic(NodeId(1), &TrafficReport { routes, services });
+    for (node, throttled, memory_kills) in [(1, 0.75, 2.0), (2, 0.25, 0.0)] {
+        let effects = LimitEffects {
+            cpu_limit: 0.5,
+            throttled,
+            memory_kills,
+        };
+        present.take_limits(&state, NodeId(node), state.tasks().map(|task| (task.id, effects)));
+    }
     let mut past = PastUse::default();
     let now = Timestamp(1 << 40);
     past.push(present.end_step(&state, STEP).unwrap(), now);
@@ -67,9 +75,19 @@ fn the_reports_of_nodes_become_the_use_of_services_and_nodes() {
         [0.5, 2_097_152.0, 4.0, 0.5]
     );
     assert_eq!(last(SeriesId::of_node(NodeId(1))), [0.25, 1_048_576.0, 8.0, 1.0]);
+    let limits = SeriesId::of_limits(sim.web().id);
+    assert_eq!(
+        LimitEffects::of_sum(manager_core::traffic::usage::MeanUse(last(limits))),
+        LimitEffects {
+            cpu_limit: 1.0,
+            throttled: 0.5,
+            memory_kills: 2.0
+        }
+    );
+    assert!(!limits.is_service(), "the sum of the cluster leaves it out");
     assert_eq!(
         present.end_step(&state, STEP).unwrap().series.len(),
-        3,
+        4,
         "the idle node has no series"
     );
 }

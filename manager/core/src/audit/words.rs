@@ -126,6 +126,7 @@ const COMMANDS: &[(&str, &str)] = &[
     ("ListAudit", "audit"),
     ("Exec", "exec"),
     ("CreateExec", "exec"),
+    ("Debug", "debug"),
     ("ForwardPort", "port-forward"),
     ("CopyFrom", "cp from"),
     ("CopyTo", "cp to"),

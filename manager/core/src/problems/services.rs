@@ -119,7 +119,7 @@ pub(super) fn find(
                 summary,
                 memory_command(service),
             )
-            .because("the kernel has killed several of its processes, and its main process runs on");
+            .because("the kernel has killed at least one of its processes, and its main process runs on");
         } else if let Some(used) = observed.memory.as_ref().and_then(|all| all.get(&service.id))
             && is_near(*used, limit)
         {

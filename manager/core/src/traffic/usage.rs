@@ -2,7 +2,7 @@
 //!
 //! The leader sums the reports of the nodes into one frame per step. A frame has 16 bytes for each service or node that used
 //! anything, and shares the list of their ids with its neighbour. So 10,000 services and 5,000 nodes need 156 MB for both spans,
-//! and 200 services 2 MB. Times come from the wall clock.
+//! and 200 services 2 MB. A service with a CPU limit or a kill for memory counts twice. Times come from the wall clock.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -76,6 +76,12 @@ impl SeriesId {
         Self(Self::of_service(ServiceId(id.0)).0 | Self::NODE)
     }
 
+    /// The series with the [`LimitEffects`] of a service. It has the mark of nodes, so that no sum of services has it, also in earlier
+    /// releases.
+    pub fn of_limits(id: ServiceId) -> Self {
+        Self((Self::of_service(id).0 ^ (Self::NODE >> 1)) | Self::NODE)
+    }
+
     /// Whether this is the series of a service.
     pub fn is_service(self) -> bool {
         self.0 < Self::NODE
@@ -101,6 +107,43 @@ impl MeanUse {
 
     fn of(stored: [f32; 4]) -> Self {
         Self(stored.map(f64::from))
+    }
+}
+
+/// How their limits hit some tasks.
+#[derive(Debug, Clone, Copy, PartialEq, Default)]
+pub struct LimitEffects {
+    /// The sum of their CPU limits, in CPUs.
+    pub cpu_limit: f64,
+    /// The mean share of the time for which those with a CPU limit were stopped, from 0 to 1.
+    pub throttled: f64,
+    /// Number of their processes that the kernel has killed for memory.
+    pub memory_kills: f64,
+}
+
+impl LimitEffects {
+    /// Reads the sum of some series of [`SeriesId::of_limits`].
+    pub fn of_sum(MeanUse([cpu_limit, shares, limited_tasks, memory_kills]): MeanUse) -> Self {
+        Self {
+            cpu_limit,
+            throttled: if limited_tasks > 0.0 {
+                shares / limited_tasks
+            } else {
+                0.0
+            },
+            memory_kills,
+        }
+    }
+
+    /// The values of one task, which can be added to those of others.
+    fn summand(self) -> MeanUse {
+        let is_limited = f64::from(u8::from(self.cpu_limit > 0.0));
+        MeanUse([
+            self.cpu_limit,
+            self.throttled.min(1.0) * is_limited,
+            is_limited,
+            self.memory_kills,
+        ])
     }
 }
 
@@ -234,6 +277,8 @@ pub struct PresentUse {
     steps: u32,
     /// The last report of each node about its tasks, as CPUs and bytes of each task's service.
     tasks: BTreeMap<NodeId, Vec<(SeriesId, [f64; 2])>>,
+    /// The last report of each node about the tasks that have a CPU limit or a kill.
+    limits: BTreeMap<NodeId, Vec<(SeriesId, MeanUse)>>,
     /// Requests and errors by the name of the route.
     routes: BTreeMap<String, [f64; 2]>,
     /// Requests and errors by the node that received them.
@@ -257,6 +302,22 @@ impl PresentUse {
         self.tasks.insert(node, used.filter_map(of_service).collect());
     }
 
+    /// Replaces the report of a node about the limits of its tasks. Tasks of other nodes are ignored.
+    pub fn take_limits(
+        &mut self,
+        state: &State,
+        node: NodeId,
+        hit: impl Iterator<Item = (TaskId, LimitEffects)>,
+    ) {
+        let of_service = |(id, effects): (TaskId, LimitEffects)| {
+            let task = state.task(id).filter(|task| task.node == Some(node))?;
+            (effects != LimitEffects::default())
+                .then(|| (SeriesId::of_limits(task.service), effects.summand()))
+        };
+        let hit = hit.take(crate::traffic::autoscale::REPORT_MAX);
+        self.limits.insert(node, hit.filter_map(of_service).collect());
+    }
+
     /// Adds the requests that the proxy of a node received.
     pub fn take_traffic(&mut self, node: NodeId, report: &TrafficReport) {
         for (name, counts) in &report.routes {
@@ -276,6 +337,7 @@ impl PresentUse {
     pub fn end_step(&mut self, state: &State, length: Duration) -> Option<StepUse> {
         let is_ready = |id: NodeId| state.node(id).is_some_and(|n| n.status.state == NodeState::Ready);
         self.tasks.retain(|id, _| is_ready(*id));
+        self.limits.retain(|id, _| is_ready(*id));
         let (routes, received) = (
             std::mem::take(&mut self.routes),
             std::mem::take(&mut self.received),
@@ -295,6 +357,9 @@ impl PresentUse {
                         .add(MeanUse([*cpus, *memory, 0.0, 0.0]), 1.0);
                 }
             }
+        }
+        for (id, effects) in self.limits.values().flatten() {
+            sums.entry(*id).or_default().add(*effects, 1.0);
         }
         let per_second = 1.0 / length.as_secs_f64().max(1.0);
         let mut count = |id, [requests, errors]: [f64; 2]| {

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use manager_core::traffic::TrafficReport;
 use manager_core::traffic::autoscale::TaskUsage;
-use manager_core::traffic::usage::{PastUse, PresentUse, SeriesId, StepUse, UsageSpan};
+use manager_core::traffic::usage::{LimitEffects, PastUse, PresentUse, SeriesId, StepUse, UsageSpan};
 use model::{NodeId, TaskId};
 use parking_lot::Mutex;
 use proto::control::CopyUsageRequest;
@@ -46,6 +46,11 @@ impl UsageHistory {
     /// Stores the report of `node` about the CPU and memory use of its tasks.
     pub(crate) fn report_tasks(&self, node: NodeId, used: impl Iterator<Item = (TaskId, TaskUsage)>) {
         self.present.lock().take_tasks(&self.log.read(), node, used);
+    }
+
+    /// Stores the report of `node` about the limits of its tasks.
+    pub(crate) fn report_limits(&self, node: NodeId, hit: impl Iterator<Item = (TaskId, LimitEffects)>) {
+        self.present.lock().take_limits(&self.log.read(), node, hit);
     }
 
     /// Adds the requests that the proxy of `node` received.

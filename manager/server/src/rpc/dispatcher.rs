@@ -5,6 +5,7 @@ use std::time::Duration;
 use manager_core::images::names::{ReportedNaming, record_namings};
 use manager_core::state::volumes::{other_holder, stopped_users};
 use manager_core::traffic::autoscale::TaskUsage;
+use manager_core::traffic::usage::LimitEffects;
 use manager_core::{Kind, State, admit, upgrade};
 use model::object::{Key, RenewedCopy};
 use model::{Bytes, NanoCpus, NodeId};
@@ -113,6 +114,9 @@ impl Dispatcher for DispatcherRpc {
         }
         if let Some(usage) = &request.usage {
             dispatcher.usage.report_tasks(node, of_tasks(&usage.tasks));
+            dispatcher
+                .usage
+                .report_limits(node, usage.tasks.iter().filter_map(limit_effects));
             (dispatcher.facts).report_memory(&cluster.log.read(), node, of_tasks(&usage.tasks));
         }
         if let Some(ports) = &request.ports_in_use {
@@ -464,6 +468,15 @@ impl Dispatcher for DispatcherRpc {
         let member = images.is_member(node, &request.session, other).await?;
         Ok(Response::new(wire::VouchReply { member }))
     }
+}
+
+fn limit_effects(used: &wire::TaskUsage) -> Option<(model::TaskId, LimitEffects)> {
+    let effects = LimitEffects {
+        cpu_limit: used.cpu_limit as f64 / 1e9,
+        throttled: f64::from(used.throttled) / 1e3,
+        memory_kills: used.memory_kills as f64,
+    };
+    Some((used.task.parse().ok()?, effects))
 }
 
 fn of_tasks(usage: &[wire::TaskUsage]) -> impl Iterator<Item = (model::TaskId, TaskUsage)> {

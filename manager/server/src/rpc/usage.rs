@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use manager_core::access::Sight;
 use manager_core::traffic::RequestCounts;
-use manager_core::traffic::usage::{SeriesId, UsageSpan};
+use manager_core::traffic::usage::{LimitEffects, SeriesId, UsageSpan};
 use manager_core::{Kind, Refusal, State};
 use model::Timestamp;
 use model::access::{Rights, Role};
@@ -47,16 +47,19 @@ impl Usage for UsageRpc {
         let wanted = wanted_series(&cluster.log.read(), &rights, &request)?;
         let is_wanted = |id: SeriesId| wanted.as_ref().map_or(id.is_service(), |all| all.contains(&id));
         let span = span(request.is_day);
-        let (first, means) = cluster
-            .dispatcher
-            .usage
-            .past()
-            .chart(span, is_wanted, wall_clock());
+        let state = cluster.log.read();
+        let services = state.services().map(|service| &**service);
+        let services = Vec::from_iter(services.filter(|service| is_wanted(SeriesId::of_service(service.id))));
+        let limits = BTreeSet::from_iter(services.iter().map(|service| SeriesId::of_limits(service.id)));
+        let (past, now) = (cluster.dispatcher.usage.past(), wall_clock());
+        let (first, means) = past.chart(span, is_wanted, now);
+        let (_, effects) = past.chart(span, |id| limits.contains(&id), now);
         #[expect(
             clippy::cast_possible_truncation,
             reason = "a sum of memory is far below 2^64"
         )]
-        let points = means.into_iter().map(|mean| {
+        let points = means.into_iter().zip(effects).map(|(mean, effects)| {
+            let effects = LimitEffects::of_sum(effects.unwrap_or_default());
             let [cpus, memory, requests_per_second, errors_per_second] = mean.unwrap_or_default().0;
             UsagePoint {
                 is_known: mean.is_some(),
@@ -64,11 +67,11 @@ impl Usage for UsageRpc {
                 memory_bytes: memory as u64,
                 requests_per_second,
                 errors_per_second,
+                cpu_limit: effects.cpu_limit,
+                throttled: effects.throttled,
+                memory_kills: effects.memory_kills,
             }
         });
-        let state = cluster.log.read();
-        let services = state.services().map(|service| &**service);
-        let services = Vec::from_iter(services.filter(|service| is_wanted(SeriesId::of_service(service.id))));
         let sides = (services
             .first()
             .filter(|_| request.kind() == types::Kind::Service))

@@ -26,7 +26,7 @@ const OF_ADMINS: &str = "InitCluster JoinCluster Unlock UpdateCluster UpdateAcme
     LeaveCluster RebootNodes CancelReboots RehomeVolume ListAccess UpdateApi CreateToken RotateToken RevokeTokens PutProvider RemoveProviders AddBinding RemoveBindings \
     UpdatePolicy LoadImage SaveImages ImportImage CompareContext BuildImage ForwardSshAgent PullImage PushImage PruneBuilds \
     ImageHistory TagImage RemoveImages PruneImages Prune CreateVolume CreateContainer ChangeContainer RemoveContainer \
-    CommitContainer CreateHostNetwork RemoveHostNetwork ConnectContainer DisconnectContainer ImportVolumes MakeFolders";
+    Debug CommitContainer CreateHostNetwork RemoveHostNetwork ConnectContainer DisconnectContainer ImportVolumes MakeFolders";
 /// Everybody makes these calls, also without a token.
 const OF_VISITORS: &str = "AcceptInvitation ListLoginProviders BeginLogin FinishLogin BeginDeviceLogin PollDeviceLogin ExchangeIdToken";
 /// No user makes the calls of these services, or these calls.

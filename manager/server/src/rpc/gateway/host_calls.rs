@@ -426,6 +426,19 @@ impl HostCall<'_> {
                     argv.first().map(|program| format!("Command: {program:.200}")),
                 )
             }
+            HostRpc::Debug => {
+                let w::ExecStart {
+                    container,
+                    argv,
+                    image,
+                    ..
+                } = start().unwrap_or_default();
+                let program = argv.first().map(|program| format!(", command: {program:.200}"));
+                (
+                    vec![container],
+                    Some(format!("Image: {image:.200}{}", program.unwrap_or_default())),
+                )
+            }
             HostRpc::ForwardPort => {
                 let w::PortData { container, port, .. } = decode(message).unwrap_or_default();
                 (vec![container], (port != 0).then(|| format!("Port: {port}")))
