@@ -460,6 +460,13 @@ impl Compose {
             .collect()
     }
 
+    /// The keys of the services whose number of replicas is written in the files.
+    pub fn services_with_replicas(&self) -> Vec<String> {
+        let services = ComposeFile::read(&self.tree).services;
+        let counted = services.iter().filter(|own| own.deploy.replicas.is_some());
+        counted.map(|own| own.key.clone()).collect()
+    }
+
     /// The names that the external volumes have in the cluster.
     pub fn external_volumes(&self) -> Vec<String> {
         let volumes = ComposeFile::read(&self.tree).volumes;

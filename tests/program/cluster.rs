@@ -26,6 +26,8 @@ mod chart;
 mod clean_env;
 #[path = "cluster/console_facts.rs"]
 mod console_facts;
+#[path = "cluster/console_forms.rs"]
+mod console_forms;
 #[path = "cluster/console_pages.rs"]
 mod console_pages;
 #[path = "cluster/console_sessions.rs"]
@@ -222,6 +224,11 @@ const ALL: &[(&str, Start, Scenario)] = &[
         "a browser sees the way back",
         Start::Cluster(1, 0),
         console_facts::a_browser_sees_the_way_back,
+    ),
+    (
+        "forms of the console keep their text and act once",
+        Start::Cluster(1, 0),
+        console_forms::forms_keep_their_text_and_act_once,
     ),
     (
         "a page of the console follows its cluster",
@@ -1009,6 +1016,8 @@ const BEFORE_A_RELEASE: &[&str] = &[
     branches::LONG_SCENARIO,
     // It makes 20,000 restarts, 2,000 deploys and 5,000 calls of `exec`.
     ageing::SCENARIO,
+    // It logs in with each role, and restarts the daemon twice. Another scenario sends most forms once.
+    "forms of the console keep their text and act once",
     // It starts 100 containers, and reads their logs 22 times.
     "the logs of 100 services are whole",
     // A table covers its decisions.

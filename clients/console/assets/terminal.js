@@ -1,5 +1,6 @@
 // Shows the rows of a terminal that runs on the server, and sends keys to it.
 
+import { parse } from "./console.js";
 import { byId, element, isAtEnd, styled } from "./styled.js";
 
 /** @typedef {import("./styled.js").Run[]} Row */
@@ -10,6 +11,8 @@ const HISTORY_MAX = 1000;
 /** Maximum size of a message in bytes, as in `terminal.rs`. */
 const MESSAGE_MAX = 256 << 10;
 const RETRY_MS = 2000;
+/** After the end of its process, the page looks this many times for the end of its task, and for the next task. */
+const LOOKS_MAX = 30;
 const ESC = "\x1b";
 /** @type {Record<string, string>} */
 const PLAIN_KEYS = { Enter: "\r", Backspace: "\x7f", Tab: "\t", Escape: ESC };
@@ -66,12 +69,26 @@ function draw(frame) {
   requestAnimationFrame(() => send("drawn"));
 }
 
+let looks = 0;
+let nextLook = 0;
+
+/** Renews the state of the task above the screen, which keeps its last rows. */
+async function renewHead() {
+  const text = await fetch(location.href).then((answer) => answer.text(), () => "");
+  const head = parse(text).getElementById("terminal-head");
+  if (head && !head.isEqualNode(byId("terminal-head", HTMLElement))) byId("terminal-head", HTMLElement).replaceWith(head);
+  clearTimeout(nextLook);
+  if (!socket && !document.getElementById("successor") && ++looks < LOOKS_MAX) nextLook = setTimeout(renewHead, RETRY_MS);
+}
+
 /** @param {string} reason */
 function end(reason) {
   socket = undefined;
   sessionStorage.removeItem(stored);
   state.textContent = reason;
   again.hidden = false;
+  looks = 0;
+  void renewHead();
 }
 
 function connect(isRetry = false) {

@@ -22,6 +22,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Streaming};
 
 use crate::error::PageError;
+use crate::form::with_query;
 use crate::pages;
 use crate::view::layout::{self, Section};
 use crate::view::{self, parts};
@@ -114,7 +115,13 @@ async fn page(
     let stack = pages::stack_of_task(&visit.daemon, &task).await;
     let companion = (task.spec.chosen_companion(&query.container)).map_err(tonic::Status::not_found)?;
     let content = html! {
-        (view::task::head(&task, stack.as_deref(), &visit.rights, "Terminal"))
+        #terminal-head {
+            (view::task::head(&task, stack.as_deref(), &visit.rights, "Terminal"))
+            @if let Some(next) = successor(&visit.daemon, &task).await {
+                @let path = with_query(&format!("/tasks/{}/terminal", next.id), &[("container", &query.container)]);
+                (parts::notice(parts::Tone::Idle, html! { "Another task has replaced this one. " a #successor href=(path) { "Open its terminal" } }))
+            }
+        }
         @if !visit.rights.has(Role::Deploy, stack.as_deref()) {
             (parts::empty("You may not open a terminal here", html! {
                 p { "A terminal needs the role " code { "deploy" } " for this stack. An administrator can grant it." }
@@ -129,6 +136,19 @@ async fn page(
     };
     let title = format!("Terminal in {}", task.name());
     Ok(layout::page(&visit, Section::Tasks, &title, content))
+}
+
+/// The task that runs in the slot of a task that has ended.
+async fn successor(daemon: &Daemon, task: &Task) -> Option<Arc<Task>> {
+    if !task.status.state.is_terminal() {
+        return None;
+    }
+    let filters = [
+        format!("service={}", task.service),
+        "desired-state=running".into(),
+    ];
+    let mut tasks = pages::optional(daemon, daemon.tasks(&filters)).await?.into_iter();
+    tasks.find(|own| own.slot == task.slot && view::task::has_terminal(own))
 }
 
 /// The empty screen that `terminal.js` fills.

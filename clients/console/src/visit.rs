@@ -64,6 +64,11 @@ impl Visit {
         (self.name, self.unknown) = (identity.name, None);
     }
 
+    /// Whether the visitor may deploy any stack.
+    pub(crate) fn may_deploy(&self) -> bool {
+        self.rights.strongest() >= Some(Role::Deploy)
+    }
+
     /// Refuses a page to a visitor who has `role` in no stack. `what` begins the message, such as `A deploy`.
     ///
     /// # Errors

@@ -79,6 +79,22 @@ fn valid(sim: &Sim, now: Timestamp) -> Vec<usize> {
 }
 
 #[test]
+fn only_an_ordered_grant_for_an_unknown_stack_gets_a_warning() {
+    let sim = cluster(&[]);
+    for (grant, kind, count) in [
+        ("read:shpo", TokenKind::Created, 1),
+        ("read:shpo", TokenKind::Invitation, 1),
+        ("read:shpo", TokenKind::Session, 0),
+        ("read:*", TokenKind::Created, 0),
+    ] {
+        let mut token = token(1, "ci", kind);
+        token.grants = vec![grant.parse().unwrap()];
+        let warnings = issue_token(&sim.state, token, NOW).unwrap().warnings;
+        assert_eq!(warnings.len(), count, "{grant} {kind:?}: {warnings:?}");
+    }
+}
+
+#[test]
 fn an_order_needs_a_plain_name_a_grant_and_an_end() {
     for (name, grants, days, is_invitation, wanted) in [
         ("ann@example.com", "read:* deploy:shop", 3650, false, ""),

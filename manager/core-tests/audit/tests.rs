@@ -61,7 +61,7 @@ fn a_stop_a_start_and_a_restart_have_different_records() {
     let mut sim = Sim::new(1);
     sim.create(spec("web:1", 1));
     for (switch, wanted) in [
-        (admit::Switch::Restart, "compose restart;"),
+        (admit::Switch::Restart, "service restart;"),
         (admit::Switch::Stop, "compose stop;"),
         (admit::Switch::Start, "compose start;"),
     ] {

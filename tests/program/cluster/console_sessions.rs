@@ -193,7 +193,7 @@ fn a_backup_is_restored(bed: &Bed, root: &Person) -> Outcome {
     root.laptop
         .ok(&format!("{history} | grep -oE 'id=[0-9a-f]{{64}}' >id"), "")?;
     let form = root.curl("/volumes/data/restore", "-G -d @id");
-    let name = "grep -oP 'Contents: <strong>\\K[^ ]{9,40}(?= \\(restic)'";
+    let name = "grep -oP 'Contents: <strong>\\K[^ ]{9,40}(?=</strong>, made at)'";
     root.laptop.ok(&format!("{form} | {name} >listed"), "")?;
     let restore = root.post("/volumes/data/restore", "$(cat id)&confirm=data");
     root.laptop

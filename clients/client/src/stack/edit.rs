@@ -12,7 +12,9 @@ use std::sync::Arc;
 use deploy::export::{SwarmSpecs, divide, stack_file};
 use deploy::{Converted, ProjectNode};
 use model::object::Object;
-use model::spec::{ImageRef, Reading, Route, ServiceSpec, StackOrigin, StackSource, StackSpec, Starts};
+use model::spec::{
+    ImageRef, Reading, Route, ServiceMode, ServiceSpec, StackOrigin, StackSource, StackSpec, Starts,
+};
 use proto::control::DeployStackRequest;
 use proto::types::Kind;
 
@@ -244,7 +246,29 @@ impl OpenedStack {
         }
         let edited = self.convert_one(edited, files(edited, false), &named, out)?;
         change::check_builds(&opened.converted, &edited.converted)?;
+        self.adopt_live_replicas(&mut opened, &edited);
         Ok([opened, edited])
+    }
+
+    /// Files without a number of replicas say nothing about it. So a number that the edit adds is a change, also if it is the default.
+    fn adopt_live_replicas(&self, opened: &mut ConvertedSource, edited: &ConvertedSource) {
+        let (written, live) = (opened.compose.services_with_replicas(), self.services());
+        let added = edited.compose.services_with_replicas().into_iter();
+        for key in added.filter(|key| !written.contains(key)) {
+            let name = deploy::service_name(&self.name, &key);
+            let was = opened
+                .converted
+                .stack
+                .services
+                .iter_mut()
+                .find(|own| own.name == name);
+            if let Some((was, is)) = was.zip(live.iter().find(|own| own.name == name))
+                && let ServiceMode::Replicated { replicas } = &mut was.mode
+                && let ServiceMode::Replicated { replicas: present } = is.mode
+            {
+                *replicas = present;
+            }
+        }
     }
 
     /// Returns the source with a setting of one service, and all other bytes as they are. `None` if the files have this setting already,

@@ -5,6 +5,7 @@ use std::time::Duration;
 use axum::response::Response;
 use client::time::now;
 use maud::html;
+use proto::control::StackHistoryRequest;
 use proto::types::Kind;
 
 use super::reads;
@@ -19,7 +20,11 @@ use crate::visit::Visit;
 const REPORTS_REFRESH: Duration = Duration::from_secs(3);
 
 pub(super) async fn stacks(visit: Visit, query: PageQuery) -> Response {
-    let page = LivePage::new(Section::Stacks, "Stacks", &[Kind::Service, Kind::Task]);
+    let page = LivePage::new(
+        Section::Stacks,
+        "Stacks",
+        &[Kind::Service, Kind::Task, Kind::Stack],
+    );
     page.show_with(visit, query, |visit, query| async move {
         let services = reads::services(&visit.daemon, &[], 0, 0).await?;
         let (transients, mut named) = reads::transient_and_followed(&visit.daemon).await;
@@ -27,10 +32,18 @@ pub(super) async fn stacks(visit: Visit, query: PageQuery) -> Response {
         let list = query.select(stack::grouped(services.rows, named), |(name, _)| name.clone());
         let (rows, none) = (
             stack::list(&list.rows, &transients, now()),
-            lists::nothing_runs("No stacks yet"),
+            lists::nothing_runs("No stacks yet", visit.may_deploy()),
         );
         let mut parts = lists::page("Stacks", &query, &list, rows, none);
         parts.insert(1, ("setup", stack::setup(None, None, &visit.rights)));
+        // Without a name, the history lists the removed stacks.
+        let mut control = visit.daemon.control();
+        let removed = reads::optional(
+            &visit.daemon,
+            control.stack_history(StackHistoryRequest::default()),
+        )
+        .await;
+        parts.extend(removed.map(|reply| ("removed", stack::removed(reply.get_ref(), now()))));
         Ok(parts)
     })
     .await
@@ -43,7 +56,7 @@ pub(super) async fn services(visit: Visit, query: PageQuery) -> Response {
         let list = reads::services(&visit.daemon, &filters, query.offset(), PAGE_ROWS).await?;
         let (rows, none) = (
             lists::services(&list.rows),
-            lists::nothing_runs("No services yet"),
+            lists::nothing_runs("No services yet", visit.may_deploy()),
         );
         Ok(lists::page("Services", &query, &list, rows, none))
     })

@@ -44,7 +44,7 @@ pub(super) async fn stack(visit: Visit, Path(name): Path<String>, query: PageQue
         }
         let list = html! { @if services.total > 0 { (card("Services", lists::services(&services.rows))) (pager(&query, services.total)) } };
         Ok(vec![
-            ("head", stack::head(&name, &services.rows, history.good, &visit.rights)),
+            ("head", stack::head(&name, &services.rows, &history, &visit.rights)),
             ("problems", reads::problems_of(daemon, "stack", Some(&name)).await),
             ("origin", stack::origin(&history, followed.as_ref(), now())),
             ("services", list),

@@ -61,6 +61,7 @@ async fn parts(visit: Visit, is_day: bool) -> Result<PageParts, PageError> {
         nodes,
         volumes: volumes.unwrap_or_default(),
         warnings: info.unwrap_or_default().warnings,
+        may_deploy: visit.may_deploy(),
     };
     let mut parts = overview::parts(&survey, &problems, now());
     parts.extend([

@@ -7,20 +7,16 @@ use axum::response::Response;
 use axum::routing::get;
 use maud::{Html as Markup, html};
 use model::object::Object;
-use model::spec::CONFIG_MAX;
 use proto::control::{ReplaceFileReply, ReplaceFileRequest};
 use proto::types::Kind;
 
 use crate::error::PageError;
-use crate::form::FormFields;
+use crate::form::{FormFields, LARGEST_FORM_MAX};
 use crate::view::actions::quoted;
 use crate::view::layout::Section;
 use crate::view::parts::{self, Tone};
 use crate::view::volume::links;
 use crate::visit::{Daemon, Visit};
-
-/// Maximum size of the form, in bytes. A browser sends six for the end of a line.
-const FORM_MAX: usize = 6 * CONFIG_MAX + 1024;
 
 pub(super) fn routes() -> Router {
     [Kind::Secret, Kind::Config]
@@ -138,7 +134,7 @@ async fn show(visit: Visit, kind: Kind, name: String, refused: Option<(FormField
 }
 
 async fn save(visit: Visit, kind: Kind, name: String, request: Request) -> Result<Response, PageError> {
-    let fields = FormFields::of_body(request, FORM_MAX).await?;
+    let fields = FormFields::of_body(request, LARGEST_FORM_MAX).await?;
     let result = replace(&visit.daemon, kind, &name, Some(&fields)).await;
     let reply = match result {
         Ok(reply) => reply,

@@ -6,7 +6,8 @@ use maud::{Html as Markup, html};
 use model::access::{Rights, Role};
 use model::object::{Availability, Node, Service, UpdateState};
 use model::spec::ServiceMode;
-use proto::control::Steer;
+use proto::control::{StackHistoryReply, Steer};
+use proto::types::RevisionKind;
 
 use super::parts;
 
@@ -356,14 +357,27 @@ pub(crate) fn to_service_revision(service: &Service, number: u64, rights: &Right
     }
 }
 
-/// The buttons of a stack. A rollback has a page of its own, which shows its plan. `good` is the last good deploy; 0: none.
-pub(crate) fn of_stack(name: &str, good: u64, rights: &Rights) -> Markup {
+/// Whether only the history of a stack is left.
+pub(crate) fn is_removed(history: &StackHistoryReply) -> bool {
+    history
+        .revisions
+        .last()
+        .is_some_and(|last| last.kept_until_ms.is_some())
+}
+
+/// The buttons of a stack. A rollback has a page of its own, which shows its plan.
+pub(crate) fn of_stack(name: &str, history: &StackHistoryReply, rights: &Rights) -> Markup {
+    let (good, is_removed) = (history.good, is_removed(history));
+    let mut results = history.revisions.iter().filter_map(|own| own.deploy.as_ref());
+    let present = results.rfind(|own| own.kind() != RevisionKind::Other);
+    let is_at_good = present.is_some_and(|own| own.revision == good || own.back_to == Some(good));
     let order = ActionOrder::new(PageAction::RollBackStack, name, None);
     html! { @if rights.has(Role::Deploy, Some(name)) { .actions {
         a.button href={ (order.page()) "/source" } { "Source" }
-        @if good > 0 { a.button id="back-to-good" href={ (order.path()) "?to=" (good) } { "Roll back to last good" } }
-        @else { a.button href=(order.path()) { (order.words.label) } }
-        a.button.danger href={ (order.page()) "/remove" } { "Remove" }
+        @if is_removed { a.button.primary href=(order.path()) { "Bring back" } }
+        @else if good > 0 && !is_at_good { a.button id="back-to-good" href={ (order.path()) "?to=" (good) } { "Roll back to last good" } }
+        @else if history.target > 0 { a.button href=(order.path()) { (order.words.label) } }
+        @if !is_removed { a.button.danger href={ (order.page()) "/remove" } { "Remove" } }
     } } }
 }
 

@@ -204,10 +204,11 @@ pub(crate) fn routes(list: &[RouteStatus], now: Timestamp) -> Markup {
 }
 
 /// Stands in place of the services or stacks of a cluster that has none.
-pub(crate) fn nothing_runs(title: &str) -> Markup {
+pub(crate) fn nothing_runs(title: &str, may_deploy: bool) -> Markup {
     let help = html! {
         p { "Deploy a compose file, and its services appear here." }
         (parts::command("rswarm stack deploy -c compose.yml shop"))
+        @if may_deploy { p { a.button.primary href="/deploy" { "Deploy a stack" } } }
     };
     empty(title, help)
 }

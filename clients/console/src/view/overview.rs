@@ -26,6 +26,8 @@ pub(crate) struct ClusterSurvey {
     pub(crate) volumes: Vec<ClusterVolume>,
     /// The warnings of the node that answers.
     pub(crate) warnings: Vec<String>,
+    /// Whether the visitor has the role `deploy` in any stack.
+    pub(crate) may_deploy: bool,
 }
 
 /// The parts above the picture of the hosts.
@@ -40,7 +42,7 @@ pub(crate) fn parts(survey: &ClusterSurvey, answer: &ProblemAnswer, now: Timesta
                 @if unsettled.len() > UNSETTLED_MAX { p.muted { "and " (unsettled.len() - UNSETTLED_MAX) " more" } }
             }
         } @else if survey.services.is_empty() {
-            section.card { (nothing_runs(if super::parts::is_blank(&listed) { "The cluster is ready" } else { "No services yet" })) }
+            section.card { (nothing_runs(if super::parts::is_blank(&listed) { "The cluster is ready" } else { "No services yet" }, survey.may_deploy)) }
         } @else if super::parts::is_blank(&listed) {
             (notice(Tone::Good, html! { strong { "No problems. " } "All services have their tasks." }))
         }

@@ -165,7 +165,7 @@ pub(crate) fn images(all: &ObjectUsers, hosts: &HostNames, query: &PageQuery) ->
         query,
         &list,
         rows,
-        lists::nothing_runs("No service uses an image yet"),
+        lists::nothing_runs("No service uses an image yet", false),
     );
     let mut by_name = Vec::from_iter(hosts);
     by_name.sort_by_key(|&(_, name)| name);

@@ -113,8 +113,28 @@ pub(crate) fn list(
     table(&headings, rows)
 }
 
+/// The card with the removed stacks that can come back. `history` has the last revision of each.
+pub(crate) fn removed(history: &StackHistoryReply, now: Timestamp) -> Markup {
+    let rows = html! { @for last in history.revisions.iter().rev() {
+        @let made = last.made.clone().unwrap_or_default();
+        tr id={ "removed-" (last.namespace) } {
+            td { (link("stacks", &last.namespace)) }
+            td { (ago(Timestamp(made.at_ms), now)) }
+            td { (author(&made.by)) }
+            td { @if let Some(end) = last.kept_until_ms { (ahead(Timestamp(end), now)) } }
+        }
+    } };
+    let headings = ["Stack", "Removed", "By", "History ends"];
+    html! { @if !history.revisions.is_empty() { (card("Removed stacks", table(&headings, rows))) } }
+}
+
 /// The top of the page of a stack.
-pub(crate) fn head(name: &str, services: &[CountedService], good: u64, rights: &Rights) -> Markup {
+pub(crate) fn head(
+    name: &str,
+    services: &[CountedService],
+    history: &StackHistoryReply,
+    rights: &Rights,
+) -> Markup {
     let has_stopped = services.iter().any(|counted| counted.service.is_stopped);
     let has_started = services.iter().any(|counted| !counted.service.is_stopped);
     let switches = html! { @if rights.has(Role::Operate, Some(name)) {
@@ -122,8 +142,8 @@ pub(crate) fn head(name: &str, services: &[CountedService], good: u64, rights: &
         @if has_started { a.button href={ (path("stacks", name)) "/stop" } { "Stop" } }
     } };
     let beside = html! {
-        (state(services))
-        .actions { (switches) @if !services.is_empty() && rights.has(Role::Deploy, Some(name)) { a.button href={ "/deploy?stack=" (encoded(name)) } { "Edit" } } (actions::of_stack(name, good, rights)) }
+        @if actions::is_removed(history) { (badge(Tone::Idle, "Removed")) } @else { (state(services)) }
+        .actions { (switches) @if !services.is_empty() && rights.has(Role::Deploy, Some(name)) { a.button href={ "/deploy?stack=" (encoded(name)) } { "Edit" } } (actions::of_stack(name, history, rights)) }
     };
     heading(&[("Stacks", "/stacks")], name, beside)
 }

@@ -359,7 +359,22 @@ pub(super) fn issue(
 /// # Errors
 /// [`Refusal`] if the name is taken, the parent has ended, or there are too many tokens.
 pub fn issue_token(state: &State, token: Token, now: Timestamp) -> Result<Admitted, Refusal> {
-    issue(Scratch::new(state), token, &BTreeSet::new(), now)
+    let is_ordered = matches!(token.kind, TokenKind::Created | TokenKind::Invitation);
+    let ordered = token.grants.iter().filter(|_| is_ordered);
+    let unknown = Vec::from_iter(ordered.filter_map(|grant| unknown_stack(state, grant)));
+    let mut admitted = issue(Scratch::new(state), token, &BTreeSet::new(), now)?;
+    admitted.warnings.extend(unknown);
+    Ok(admitted)
+}
+
+/// The warning for a grant whose stack has no objects, policy, repository or children. It is no error: a first deploy needs such a grant.
+pub(super) fn unknown_stack(state: &State, grant: &Grant) -> Option<String> {
+    let name = grant.stack.as_deref()?;
+    let is_known = state.policy(name).is_some()
+        || state.follow(false, name).is_some()
+        || state.is_parent(name)
+        || state.has_stack(name);
+    (!is_known).then(|| format!("there is no stack {name} yet: check the name, or the grant {grant} holds for whichever stack gets it"))
 }
 
 /// Exchanges an invitation for a token of the kind `kind` with the digest `digest`. The invitation ends in the same transaction.

@@ -196,7 +196,7 @@ pub(super) fn exact_command(path: &str, versions: &[Option<Object>; 2]) -> Optio
         ),
         ("SwitchServices", [Some(Object::Service(old)), Some(Object::Service(new))]) => {
             if old.spec.task.force_update != new.spec.task.force_update {
-                Some("compose restart")
+                Some("service restart")
             } else if new.is_stopped {
                 Some("compose stop")
             } else {

@@ -177,7 +177,9 @@ pub fn create(
     let mut keeps_deploys = false;
     if let Some(old) = state.receiver(&name) {
         if !replaces {
-            let message = format!("receiver {name} exists already: choose another name, or use --replace");
+            let message = format!(
+                "receiver {name} exists already: choose another name, or replace it with `rswarm notify create --replace`"
+            );
             return Err(Refusal::new(RefusalKind::AlreadyExists, message));
         }
         find_own(sight, &name)?;

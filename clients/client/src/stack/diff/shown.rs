@@ -13,9 +13,16 @@ const VALUE_MAX: usize = 120;
 /// Maximum number of equal characters that are shown before the first difference of two values.
 const CONTEXT_MAX: usize = 40;
 
+/// Leaves out the label that only repeats a changed image.
+fn without_repetitions(changes: &[FieldChange]) -> Vec<&FieldChange> {
+    let has_image = changes.iter().any(|change| change.path == "image");
+    let label = format!("deploy.labels.{}", deploy::IMAGE_LABEL);
+    Vec::from_iter(changes.iter().filter(|change| !has_image || change.path != label))
+}
+
 /// Returns a line for each field, and the lines of a config that differ.
 pub fn field_lines(changes: &[FieldChange]) -> Vec<String> {
-    let mut lines = Vec::new();
+    let (changes, mut lines) = (without_repetitions(changes), Vec::new());
     for change in changes.iter().take(FIELDS_MAX) {
         lines.push(line(change));
         lines.extend((change.lines.iter()).map(|line| format!("  {}", shorten(line, VALUE_MAX))));
@@ -29,7 +36,7 @@ pub fn field_lines(changes: &[FieldChange]) -> Vec<String> {
 
 /// Returns all differences in one line.
 pub fn summary(changes: &[FieldChange]) -> String {
-    changes.iter().map(line).collect::<Vec<_>>().join(", ")
+    Vec::from_iter(without_repetitions(changes).into_iter().map(line)).join(", ")
 }
 
 fn line(change: &FieldChange) -> String {

@@ -1,7 +1,7 @@
 //! An edit changes what its text changes, and keeps all else.
 
 use model::object::{Meta, Network, Service, StoredFile};
-use model::spec::{FileSpec, ServiceMode, StackSpec};
+use model::spec::{FileSpec, StackSpec};
 use model::{ConfigId, NetworkId, NodeId, SecretId, ServiceId};
 
 use super::*;
@@ -148,6 +148,18 @@ fn one_key_changes_one_field_with_and_without_a_source() {
                 4
             );
         }
+    }
+}
+
+#[test]
+fn an_added_number_of_replicas_holds_also_if_it_is_the_default() {
+    for (line, replicas) in [("scale: 1", 1), ("deploy: {replicas: 1}", 1), ("user: a", 3)] {
+        let (made, _) = edit(&deployed(), "build: .", &format!("build: .\n    {line}")).unwrap();
+        assert_eq!(
+            made.services[0].mode,
+            ServiceMode::Replicated { replicas },
+            "{line}"
+        );
     }
 }
 

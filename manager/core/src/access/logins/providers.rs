@@ -9,7 +9,7 @@ use model::object::{Access, AccessEntry, Binding, IdProvider, Key, Meta, Object}
 
 use super::claims::quoted;
 use super::shared_issuers::identifying_claims;
-use crate::access::tokens::with_endings;
+use crate::access::tokens::{unknown_stack, with_endings};
 use crate::admit::{Admitted, Refusal, RefusalKind};
 use crate::state::{Scratch, State, provider_id};
 
@@ -228,6 +228,7 @@ pub fn add_binding(state: &State, binding: &Binding, ids: &mut impl IdSource) ->
     let (mut scratch, id) = (Scratch::new(state), AccessId(ids.next_id()));
     scratch.put(record(id, AccessEntry::Binding(binding.clone())));
     let mut admitted = admitted(scratch, vec![Key::Access(id)]);
+    admitted.warnings.extend(unknown_stack(state, &binding.grant));
     if let Some((name, _)) = binding.claims.iter().find(|(_, value)| value.contains('*')) {
         (admitted.warnings).push(format!(
             "the claim {name} is compared letter by letter: `*` is no wildcard"
