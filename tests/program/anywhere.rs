@@ -7,6 +7,8 @@
 mod begins;
 #[path = "common/check.rs"]
 mod check;
+#[path = "anywhere/examine.rs"]
+mod examine;
 #[path = "common/needs.rs"]
 mod needs;
 #[path = "common/wait.rs"]
@@ -44,13 +46,26 @@ fn steps() -> Result<(), Failed> {
     let all: &[(&'static str, Test)] = &[
         ("the cluster stands", |c| c.deploy()),
         ("exec keeps exit codes, input and output across nodes", exec),
-        ("exec has a terminal across nodes", terminal),
+        ("exec has a terminal across nodes", |c| {
+            terminal(c, "exec -it TASK sh")
+        }),
+        ("debug opens a shell in a terminal", |c| {
+            terminal(c, "debug --image box TASK")
+        }),
         ("a lost client takes its process along", lost_client),
         ("files are copied both ways across nodes", copies),
         ("stats and top see any node", looks),
         ("logs of all nodes come as one", logs),
         ("a reader that stalls holds nobody up", stalled),
         ("a sidecar and its port are reached across nodes", sidecar),
+        (
+            "debug reaches a task without a shell, and leaves nothing",
+            examine::debug,
+        ),
+        (
+            "throttling shows, and each kill for memory is one event",
+            examine::limits,
+        ),
         ("following outlives a node and picks it up again", follow),
         ("a dead node costs one warning and no wait", dead_node),
     ];
@@ -172,7 +187,7 @@ impl Cluster {
         )?;
         fs::write(
             image.join("Dockerfile"),
-            "FROM scratch\nCOPY bin /bin\nCOPY etc /etc\n",
+            "FROM scratch\nCOPY bin /bin\nCOPY etc /etc\nCMD [\"sh\"]\n",
         )?;
         for host in 2..=HOSTS {
             self.ok(host, &format!("image build -q -t box {}", image.display()))?;
@@ -508,11 +523,11 @@ fn size(terminal: &OwnedFd, rows: u16, cols: u16) -> Result<(), Failed> {
     Ok(rustix::termios::tcsetwinsize(terminal, size)?)
 }
 
-fn terminal(c: &mut Cluster) -> Result<(), Failed> {
+fn terminal(c: &mut Cluster, line: &str) -> Result<(), Failed> {
     let task = c.on("h3")?;
     let (ours, theirs) = pty(40, 100)?;
     let child = c
-        .command(1, &["exec", "-it", &task, "sh"])
+        .command(1, &Vec::from_iter(line.replace("TASK", &task).split(' ')))
         .stdin(Stdio::from(theirs.try_clone()?))
         .stdout(Stdio::from(theirs.try_clone()?))
         .stderr(Stdio::from(theirs))
@@ -552,7 +567,7 @@ fn terminal(c: &mut Cluster) -> Result<(), Failed> {
     // Ctrl-C goes to what runs in there, not to this end.
     keys.write_all(b"sleep 600\n")?;
     until("it sleeps", || {
-        Ok(c.ok(1, &format!("top {task}"))?.contains("sleep 600"))
+        Ok(c.ok(1, &format!("exec {task} busybox ps"))?.contains("sleep 600"))
     })?;
     keys.write_all(&[3])?;
     keys.write_all(b"echo 'still' 'here'; exit 9\n")?;

@@ -221,6 +221,11 @@ const ALL: &[(&str, Start, Scenario)] = &[
         console_facts::a_browser_sees_what_runs,
     ),
     (
+        "a browser sees why a task is slow",
+        Start::Cluster(1, 0),
+        console_facts::a_browser_sees_why_a_task_is_slow,
+    ),
+    (
         "a browser sees the way back",
         Start::Cluster(1, 0),
         console_facts::a_browser_sees_the_way_back,
@@ -1032,6 +1037,8 @@ const BEFORE_A_RELEASE: &[&str] = &[
     upgrading::TWO_HOSTS,
     upgrading::LATE_FAILURE,
     upgrading::FOUR_HOSTS,
+    // It waits for several steps of the charts.
+    "a browser sees why a task is slow",
     // It waits for eight elections.
     "one certificate is issued wherever the leader of three managers dies",
     "a daemon dies anywhere while a cluster forms",

@@ -90,6 +90,10 @@ pub(crate) fn a_browser_sees_the_way_back(bed: &Bed) -> Outcome {
     )
 }
 
+pub(crate) fn a_browser_sees_why_a_task_is_slow(bed: &Bed) -> Outcome {
+    visit(bed, &[charts_show_the_effects_of_limits])
+}
+
 fn visit(bed: &Bed, parts: &[Part]) -> Outcome {
     // On a host, each new container would look like a change of the network to the browser.
     hosts::inside(&bed.hosts.outside(), || {
@@ -200,6 +204,24 @@ fn a_drain_shows_what_is_left(reader: &Reader) -> Outcome {
     browser.shows("main .notice.good", "h2 may go off")?;
     browser.picture("drain-done")?;
     bed.ok(1, "node update --availability active h2").map(drop)
+}
+
+fn charts_show_the_effects_of_limits(reader: &Reader) -> Outcome {
+    let text = "services:
+  api:
+    image: web:v1
+    command: [sh, -c, 'busybox dd if=/dev/zero of=/dev/null bs=200M count=1; while :; do :; done']
+    stop_grace_period: 0s
+    deploy: {resources: {limits: {cpus: '0.1', memory: 32M}}, update_config: {monitor: 1ms}}
+";
+    reader.deploy("slow", text, "--detach=false")?;
+    let browser = reader.open("/services/slow_api")?;
+    browser.shows(".chart.cpu-limit strong", "0.10 CPUs")?;
+    browser.shows(".chart.kills-for-memory strong", "1")?;
+    browser.wait("parseInt(text('.chart.throttled strong')) > 10")?;
+    browser.picture("limits")?;
+    let browser = reader.open_as("rita", "read:slow", "/stacks/slow")?;
+    browser.shows(".chart.cpu-limit strong", "0.10 CPUs")
 }
 
 fn a_silent_node_is_not_up(reader: &Reader) -> Outcome {

@@ -130,7 +130,7 @@ pub(crate) fn prometheus_alerts_when_a_service_is_down(bed: &Bed) -> Outcome {
     let prometheus = Prometheus::start(bed)?;
     bed.ok(
         1,
-        "service create -q --name web --mode global --limit-memory 64M --update-monitor 0s \
+        "service create -q --name web --mode global --limit-memory 64M --limit-cpu 0.5 --update-monitor 0s \
          --route web.test,port=8080,tls=off --route safe.test,port=8080 web:v1",
     )?;
     bed.ok(
@@ -187,6 +187,13 @@ pub(crate) fn prometheus_alerts_when_a_service_is_down(bed: &Bed) -> Outcome {
         (r#"rswarm_service_restarts_total{service="web"}"#, "0"),
         (r#"rswarm_service_restarts_total{service="checkout"}"#, "2"),
         (r#"rswarm_service_tasks_wanted{service="done"}"#, "0"),
+        ("sum(rswarm_service_cpu_limit_cpus)", "1"),
+        ("count(rswarm_service_cpu_throttled_seconds_total)", "2"),
+        (
+            "count(rswarm_service_cpu_throttled_periods_total <= rswarm_service_cpu_periods_total)",
+            "2",
+        ),
+        (r#"sum(rswarm_service_memory_kills_total{service="web"})"#, "0"),
         (
             r#"count(rswarm_service_cpu_seconds_total{service="web"} > 0)"#,
             "2",

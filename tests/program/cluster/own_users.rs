@@ -68,6 +68,11 @@ pub(crate) fn a_policy_covers_every_process(bed: &Bed) -> Outcome {
             Ok(is(roots, vec!["1073741824"; 2]).map_err(|_| said.all()))
         })?;
     }
+    for target in ["shop_web.1", "shop_alone.1"] {
+        let look = "cat /proc/self/uid_map /proc/1/root/www/index.html";
+        let said = bed.ok(1, &format!("debug --image web:v1 {target} {look}"))?;
+        contains(&said, "1073741824")?;
+    }
     contains(
         &bed.ok(1, "inspect -f {{.HostConfig.UsernsMode}} shop-alone-1")?,
         "auto",

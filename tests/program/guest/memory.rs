@@ -56,6 +56,10 @@ pub(crate) fn a_leak_ends_itself(guest: &mut Guest) -> Result<(), Failed> {
     for (task, is_hit) in [("db.1", false), ("leak.1", true)] {
         let events = guest.ok(&format!("rswarm exec {task} cat /sys/fs/cgroup/memory.events"))?;
         equal((task, !events.contains("oom_kill 0\n")), (task, is_hit))?;
+        let kills = guest.ok(&format!(
+            "rswarm stats --no-stream --format '{{{{.OOMKills}}}}' {task}"
+        ))?;
+        equal((task, kills != "0\n"), (task, is_hit))?;
     }
 
     guest.ok("rswarm service rm db leak")?;
