@@ -8,7 +8,9 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 pub struct MergeTimeouts {
     /// Maximum wait for the first item of a stream, which may come from a distant host.
     pub first_ms: u64,
-    /// Maximum wait for each later item of a stream.
+    /// Maximum wait for each further item of its past. These items exist already, so only a slow source delays them.
+    pub past_ms: u64,
+    /// Maximum wait for each item after [`Merge::end_past`]. Such an item may never come.
     pub later_ms: u64,
 }
 
@@ -31,7 +33,7 @@ struct MergeStream<T> {
     queue: VecDeque<(u64, T)>,
     ended: bool,
     /// Maximum wait for each item after the first.
-    later_ms: u64,
+    patience_ms: u64,
     /// Time until which the merge waits for an item of this stream. `None` while the stream has items, and after it has
     /// ended or the time is over.
     awaited: Option<u64>,
@@ -68,19 +70,26 @@ impl<T> Merge<T> {
         let new = MergeStream {
             queue: VecDeque::new(),
             ended: false,
-            later_ms: self.timeouts.later_ms,
+            patience_ms: self.timeouts.past_ms,
             awaited: Some(until),
         };
         self.streams.insert(stream, new);
     }
 
-    /// Adds a stream that surely ends, such as a file. The merge waits up to `patience_ms` for each of its items.
-    pub fn add_finite(&mut self, stream: u64, now_ms: u64, patience_ms: u64) {
-        self.add(stream, now_ms);
-        self.streams
-            .entry(stream)
-            .and_modify(|new| new.later_ms = patience_ms);
-        self.expect_item(stream, now_ms);
+    /// Records that a stream has delivered all items that existed. The merge no longer waits for its next one.
+    pub fn end_past(&mut self, stream: u64) {
+        let Some(known) = self.streams.get_mut(&stream) else {
+            return;
+        };
+        known.patience_ms = self.timeouts.later_ms;
+        if let Some(until) = known.awaited.take() {
+            self.awaited.remove(&(until, stream));
+        }
+    }
+
+    /// Whether items wait in the merge.
+    pub fn has_items(&self) -> bool {
+        !self.heads.is_empty()
     }
 
     /// Records that the source of a stream works on its next item, so the wait for this item begins again.
@@ -89,7 +98,7 @@ impl<T> Merge<T> {
             return;
         };
         let until = now_ms
-            .saturating_add(known.later_ms)
+            .saturating_add(known.patience_ms)
             .max(known.awaited.unwrap_or(0));
         if let Some(earlier) = known.awaited.replace(until) {
             self.awaited.remove(&(earlier, stream));
@@ -157,7 +166,7 @@ impl<T> Merge<T> {
         } else if known.ended {
             self.streams.remove(&stream);
         } else {
-            let until = now_ms.saturating_add(known.later_ms);
+            let until = now_ms.saturating_add(known.patience_ms);
             known.awaited = Some(until);
             self.awaited.insert((until, stream));
         }
@@ -171,7 +180,8 @@ mod tests {
 
     const TIMEOUTS: MergeTimeouts = MergeTimeouts {
         first_ms: 1000,
-        later_ms: 100,
+        past_ms: 100,
+        later_ms: 10,
     };
 
     fn all(merge: &mut Merge<&'static str>, now: u64) -> (Vec<&'static str>, Option<Next<&'static str>>) {
@@ -242,6 +252,25 @@ mod tests {
     }
 
     #[test]
+    fn a_stream_at_the_end_of_its_past_delays_nobody_and_later_only_briefly() {
+        let mut merge = Merge::new(TIMEOUTS);
+        merge.add(1, 0);
+        merge.add(2, 0);
+        merge.push(2, 10, "a");
+        merge.end_past(1);
+        assert!(merge.has_items());
+        assert_eq!(merge.next(0), Next::Item("a"));
+        assert_eq!(merge.next(0), Next::Wait { until_ms: Some(100) });
+        merge.end_past(2);
+        merge.push(2, 20, "b");
+        assert_eq!(
+            all(&mut merge, 0),
+            (vec!["b"], Some(Next::Wait { until_ms: Some(10) }))
+        );
+        assert!(!merge.has_items());
+    }
+
+    #[test]
     fn items_of_an_ended_stream_are_ignored() {
         let mut merge = Merge::new(TIMEOUTS);
         merge.add(1, 0);
@@ -255,8 +284,12 @@ mod tests {
 
     #[test]
     fn a_stream_that_is_still_searched_keeps_its_place() {
-        let mut merge = Merge::new(TIMEOUTS);
-        merge.add_finite(1, 0, 5000);
+        let mut merge = Merge::new(MergeTimeouts {
+            first_ms: 5000,
+            past_ms: 5000,
+            ..TIMEOUTS
+        });
+        merge.add(1, 0);
         merge.add(2, 0);
         merge.push(2, 20, "b");
         assert!(all(&mut merge, 4000).0.is_empty());

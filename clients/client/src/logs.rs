@@ -28,19 +28,16 @@ const QUEUE: usize = 64;
 /// Time limit for opening a log stream. After it, the node counts as unreachable.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// How long lines wait for a silent node, in a log that ends. The long limits keep the lines in order.
+/// How long lines wait for a silent node. The long limits keep earlier lines in order, and the short one lets new lines appear soon.
 pub const SORTED: MergeTimeouts = MergeTimeouts {
     first_ms: 2000,
-    later_ms: 1000,
-};
-/// The same for a log that is followed, where new lines should appear soon.
-pub const SOON: MergeTimeouts = MergeTimeouts {
-    first_ms: 2000,
+    past_ms: 1000,
     later_ms: 100,
 };
 /// Lines never wait for other nodes, as in Docker.
 pub const AT_ONCE: MergeTimeouts = MergeTimeouts {
     first_ms: 0,
+    past_ms: 0,
     later_ms: 0,
 };
 
@@ -83,6 +80,8 @@ enum Event {
     Opened(u64),
     /// The node is still reading old lines.
     Searching(u64),
+    /// The node has sent all old lines.
+    PastEnded(u64),
     /// A line, and the permit that limits the waiting lines of its node.
     Line(u64, LogEntry, OwnedSemaphorePermit),
     Ended(u64, Result<(), Status>),
@@ -107,14 +106,16 @@ pub struct Follower<E> {
     /// The tasks that read streams. They end with this follower.
     readers: JoinSet<()>,
     began: Instant,
+    /// The clock of the merge. It stands still while the caller is busy, so that a slow caller makes no node look silent.
+    waited: Duration,
     /// When the plan has to be asked for actions again.
     due_ms: Option<u64>,
-    /// Whether the last item was [`LogItem::Idle`].
-    is_idle: bool,
+    /// Present if the last item was [`LogItem::Idle`]: whether a node was awaited then.
+    idle: Option<bool>,
 }
 
 impl<E: CallError> Follower<E> {
-    /// Learns the nodes and the tasks. `request` has the options for all logs, and `patience` is [`SORTED`], [`SOON`] or [`AT_ONCE`].
+    /// Learns the nodes and the tasks. `request` has the options for all logs, and `patience` is [`SORTED`] or [`AT_ONCE`].
     /// The companion of `request` may be the name of any container of the tasks.
     pub async fn open(
         client: &Client<E>,
@@ -148,7 +149,8 @@ impl<E: CallError> Follower<E> {
             readers: JoinSet::new(),
             began: Instant::now(),
             due_ms: Some(0),
-            is_idle: false,
+            waited: Duration::ZERO,
+            idle: None,
         };
         if until_ns > 0 {
             (follower.plan).end_at(until_ns.saturating_sub(crate::time::now_ns()) / 1_000_000);
@@ -184,7 +186,7 @@ impl<E: CallError> Follower<E> {
     pub async fn next(&mut self) -> Result<Option<LogItem>, E> {
         loop {
             if let Some(item) = self.news.pop_front() {
-                self.is_idle = false;
+                self.idle = None;
                 return Ok(Some(item));
             }
             let now = self.now();
@@ -199,25 +201,39 @@ impl<E: CallError> Follower<E> {
                 self.take(event)?;
                 continue;
             }
-            let until = match self.merge.next(now) {
+            let until = match self.merge.next(self.waited_ms()) {
                 Next::Item((line, _permit)) => {
-                    self.is_idle = false;
+                    self.idle = None;
                     return Ok(Some(line));
                 }
                 Next::End if self.plan.is_complete() => return Ok(None),
                 Next::End => None,
                 Next::Wait { until_ms } => until_ms,
             };
-            if !std::mem::replace(&mut self.is_idle, true) {
+            if self.idle.replace(until.is_some()) != Some(until.is_some()) {
                 return Ok(Some(LogItem::Idle));
             }
-            let wake = until.into_iter().chain(self.due_ms).min();
-            let pause = wake.map(|at| Duration::from_millis(at.saturating_sub(now)));
+            let pauses = [
+                until.map(|at| at.saturating_sub(self.waited_ms())),
+                self.due_ms.map(|at| at.saturating_sub(now)),
+            ];
+            let pause = pauses.into_iter().flatten().min().map(Duration::from_millis);
+            let began = Instant::now();
             tokio::select! {
                 Some(event) = self.queue.recv() => self.take(event)?,
                 () = tokio::time::sleep(pause.unwrap_or_default()), if pause.is_some() => {}
             }
+            self.waited += began.elapsed();
         }
+    }
+
+    /// Whether the last item was [`LogItem::Idle`], and no node owes an earlier line. The lines of other followers need not wait then.
+    pub fn is_quiet(&self) -> bool {
+        self.idle == Some(false)
+    }
+
+    fn waited_ms(&self) -> u64 {
+        u64::try_from(self.waited.as_millis()).unwrap_or(u64::MAX)
     }
 
     fn now(&self) -> u64 {
@@ -256,7 +272,8 @@ impl<E: CallError> Follower<E> {
     fn take(&mut self, event: Event) -> Result<(), E> {
         match event {
             Event::Opened(stream) => self.plan.stream_opened(stream),
-            Event::Searching(stream) => self.merge.expect_item(stream, self.now()),
+            Event::Searching(stream) => self.merge.expect_item(stream, self.waited_ms()),
+            Event::PastEnded(stream) => self.merge.end_past(stream),
             Event::Line(stream, entry, permit) => {
                 if let Some(node) = self.nodes.get(&stream)
                     && self.plan.accept_line(stream, &entry)
@@ -354,7 +371,7 @@ impl<E: CallError> Follower<E> {
                 node,
                 request,
             } => {
-                self.merge.add(stream, self.now());
+                self.merge.add(stream, self.waited_ms());
                 self.nodes.insert(stream, node);
                 let (host, events) = (self.client.host_of(Some(node)), self.events.clone());
                 self.readers.spawn(async move {
@@ -403,7 +420,9 @@ async fn read(
     while let Ok(permit) = permits.clone().acquire_owned().await
         && let Some(entry) = entries.message().await?
     {
-        let event = if entry.searching {
+        let event = if entry.past_ended {
+            Event::PastEnded(stream)
+        } else if entry.searching {
             Event::Searching(stream)
         } else if !entry.absent.is_empty() {
             continue;

@@ -13,7 +13,7 @@ use axum::http::header::{CONTENT_DISPOSITION, CONTENT_TYPE};
 use axum::response::sse::{Event, KeepAlive, Sse};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
-use client::logs::{Follower, LogItem, SOON, SORTED, Subject};
+use client::logs::{Follower, LogItem, SORTED, Subject};
 use client::time::now_ns;
 use maud::{Html as Markup, html};
 use model::access::Role;
@@ -280,9 +280,8 @@ async fn stream(
         follow: chosen.until_ns == 0,
         ..chosen
     };
-    let patience = if request.follow { SOON } else { SORTED };
     let reader = LogReader {
-        follower: Follower::open(&visit.daemon, subject, request, patience).await?,
+        follower: Follower::open(&visit.daemon, subject, request, SORTED).await?,
         collector: LogCollector::new(&query.search(), after),
         next_batch: Instant::now(),
     };

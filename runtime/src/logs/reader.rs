@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 
 use super::LogPattern;
 use super::{LogLine, LogQuery, LogRecord, LogStream, file_of, now_ns};
@@ -39,6 +39,8 @@ const LOOK_AGAIN_UNTOLD: Duration = Duration::from_millis(50);
 #[derive(Debug)]
 pub struct LogLines {
     receiver: mpsc::Receiver<LogLine>,
+    /// Whether the reader has passed on all lines that existed, and waits for new ones.
+    has_caught_up: watch::Receiver<bool>,
     failure: Arc<OnceLock<io::Error>>,
 }
 
@@ -46,6 +48,15 @@ impl LogLines {
     /// Waits for the next line; `None` at the end of the log. A cancelled wait loses no line.
     pub async fn recv(&mut self) -> Option<LogLine> {
         self.receiver.recv().await
+    }
+
+    /// As [`Self::recv`], but returns `None` instead of waiting for the container to write.
+    pub async fn recv_past(&mut self) -> Option<LogLine> {
+        tokio::select! {
+            line = self.receiver.recv() => return line,
+            _ = self.has_caught_up.wait_for(|has| *has) => {}
+        }
+        self.receiver.try_recv().ok()
     }
 
     /// The first failure to read a file. The reader goes on with the other files, so lines may be missing.
@@ -99,14 +110,20 @@ pub(crate) fn read(
     let files = std::iter::successors(reader.newer(None), |file| reader.newer(Some(file)));
     reader.next = files.take(OPEN_MAX).collect();
     let failure = reader.failure.clone();
-    tokio::spawn(send_lines(reader, changes, sender));
-    LogLines { receiver, failure }
+    let (caught_up, has_caught_up) = watch::channel(false);
+    tokio::spawn(send_lines(reader, changes, sender, caught_up));
+    LogLines {
+        receiver,
+        has_caught_up,
+        failure,
+    }
 }
 
 async fn send_lines(
     mut reader: LogReader,
     mut changes: Option<FolderChanges>,
     sender: mpsc::Sender<LogLine>,
+    caught_up: watch::Sender<bool>,
 ) {
     let pause = changes.as_ref().map_or(LOOK_AGAIN_UNTOLD, |_| LOOK_AGAIN);
     let until = reader.query.until_ns;
@@ -134,6 +151,7 @@ async fn send_lines(
             Then::More => {}
             Then::End => return,
             Then::Wait => {
+                caught_up.send_replace(true);
                 let left = Duration::from_nanos(until.saturating_sub(now_ns()).saturating_add(1));
                 let pause = if until > 0 { pause.min(left) } else { pause };
                 tokio::select! {

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use agent_core::single::Phase;
 use model::merge::{Merge, MergeTimeouts, Next};
 use proto::host as w;
-use runtime::{ContainerInfo, ContainerState, LogLines, LogPattern, LogQuery, LogStream, read_linked_log};
+use runtime::{ContainerInfo, LogLines, LogPattern, LogQuery, LogStream, read_linked_log};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Response, Status};
@@ -19,14 +19,12 @@ use crate::kept_logs::KeptLog;
 /// Maximum number of lines of one log that wait until earlier lines of other logs are sent; each line has at most 16
 /// KiB.
 const AHEAD: usize = 16;
-/// How long the lines of other logs wait for a log without new lines. All logs are files of this host, so existing
-/// lines arrive at once.
+/// How long the lines of other logs wait for the next line of a log. A search may read gigabytes before it finds an old line.
 const PATIENCE: MergeTimeouts = MergeTimeouts {
-    first_ms: 200,
+    first_ms: 60_000,
+    past_ms: 60_000,
     later_ms: 50,
 };
-/// How long they wait for the next line of a log that ends, in milliseconds. A search may read gigabytes before it finds one.
-const SEARCH_PATIENCE_MS: u64 = 60_000;
 /// Interval of the entries that make a client wait for this host. It is below the patience of clients.
 const PROGRESS_EVERY: Duration = Duration::from_millis(40);
 /// Interval at which a follower looks whether an ended container has started again.
@@ -77,8 +75,6 @@ struct OpenLog {
     /// The fields that its first entry has beside the line.
     origin: w::LogEntry,
     lines: LogLines,
-    /// Whether the log ends without a wait for its container.
-    is_finite: bool,
     later: Option<Box<LaterRuns>>,
     /// Counts the log among those that the node reads.
     _place: Option<OwnedSemaphorePermit>,
@@ -198,7 +194,6 @@ impl Runs {
             logs.push(OpenLog {
                 origin: self.origin.clone(),
                 lines: open(&run, query),
-                is_finite: true,
                 later: None,
                 _place: self.places.split(1),
             });
@@ -256,7 +251,6 @@ pub(super) fn start(host: &HostService, r: &w::LogsRequest) -> Result<Response<E
             log.name,
         ),
         lines: read_linked_log(log.folder, query, pattern.clone()),
-        is_finite: true,
         later: None,
         _place: kept_places.split(1),
     });
@@ -283,7 +277,6 @@ pub(super) fn start(host: &HostService, r: &w::LogsRequest) -> Result<Response<E
         OpenLog {
             later,
             lines: (host.runtime).search_logs(&info.id, LogQuery { follow, ..query }, pattern.clone()),
-            is_finite: !follow || (!is_continued && matches!(info.state, ContainerState::Exited(_))),
             origin: origin(info.id, task, String::new()),
             _place: places.split(1),
         }
@@ -316,33 +309,39 @@ async fn send(logs: Vec<OpenLog>, absent: Vec<String>, sender: Sender, tells_pro
     }
 }
 
-/// A new line of a log, or `None` at the end of the log. The number identifies the log. The permit is released when the
-/// line has been sent.
-type LogEvent = (u64, Option<(w::LogEntry, OwnedSemaphorePermit)>);
+/// What the reader of one log has to tell.
+enum LogEvent {
+    /// A line, and a permit that is released when the line has been sent.
+    Line(w::LogEntry, OwnedSemaphorePermit),
+    /// All lines that existed were read. Each reader tells this once.
+    PastEnded,
+    Ended,
+}
 
 async fn merge(logs: Vec<OpenLog>, sender: &Sender, tells_progress: bool) {
-    let (events, mut queue) = mpsc::channel::<LogEvent>(AHEAD);
+    let (events, mut queue) = mpsc::channel(AHEAD);
     let began = Instant::now();
     let now = || u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
     let mut merge = Merge::new(PATIENCE);
     // Dropping this set ends the readers.
     let mut readers = tokio::task::JoinSet::new();
+    let (mut in_past, mut owes_end_of_past) = (logs.len(), tells_progress);
     for (number, log) in (0u64..).zip(logs) {
-        if log.is_finite {
-            merge.add_finite(number, now(), SEARCH_PATIENCE_MS);
-        } else {
-            merge.add(number, now());
-        }
+        merge.add(number, now());
         readers.spawn(read(number, log, events.clone()));
     }
     drop(events);
-    let take = |merge: &mut Merge<_>, (number, line): LogEvent| match line {
-        Some((entry, place)) => merge.push(number, entry.time_ns, (entry, place)),
-        None => merge.end(number),
+    let take = |merge: &mut Merge<_>, in_past: &mut usize, (number, event): (u64, LogEvent)| match event {
+        LogEvent::Line(entry, place) => merge.push(number, entry.time_ns, (entry, place)),
+        LogEvent::PastEnded => {
+            *in_past -= 1;
+            merge.end_past(number);
+        }
+        LogEvent::Ended => merge.end(number),
     };
     loop {
         while let Ok(event) = queue.try_recv() {
-            take(&mut merge, event);
+            take(&mut merge, &mut in_past, event);
         }
         match merge.next(now()) {
             Next::Item((entry, place)) => {
@@ -351,13 +350,21 @@ async fn merge(logs: Vec<OpenLog>, sender: &Sender, tells_progress: bool) {
                     return;
                 }
             }
+            Next::Wait { .. } if owes_end_of_past && in_past == 0 && !merge.has_items() => {
+                owes_end_of_past = false;
+                let end = w::LogEntry {
+                    searching: true,
+                    past_ended: true,
+                    ..w::LogEntry::default()
+                };
+                let _ = sender.send(Ok(end)).await;
+            }
             Next::Wait { until_ms } => {
                 let late = until_ms.map(|at| Duration::from_millis(at.saturating_sub(now())));
-                // Only the wait for a finite log is this long.
-                let is_searching = tells_progress && late > Some(Duration::from_millis(PATIENCE.first_ms));
+                let is_searching = tells_progress && in_past > 0 && late.is_some();
                 tokio::select! {
                     event = queue.recv() => match event {
-                        Some(event) => take(&mut merge, event),
+                        Some(event) => take(&mut merge, &mut in_past, event),
                         None => break,
                     },
                     () = tokio::time::sleep(late.unwrap_or_default()), if late.is_some() => {}
@@ -376,11 +383,21 @@ async fn merge(logs: Vec<OpenLog>, sender: &Sender, tells_progress: bool) {
 }
 
 /// Passes on the lines of a log. Returns the error for a log that may lack lines.
-async fn read(number: u64, mut log: OpenLog, events: mpsc::Sender<LogEvent>) -> Option<Status> {
+async fn read(number: u64, mut log: OpenLog, events: mpsc::Sender<(u64, LogEvent)>) -> Option<Status> {
     let mut failure: Option<String> = None;
     let ahead = Arc::new(Semaphore::new(AHEAD));
+    let mut is_past = true;
     while let Ok(place) = ahead.clone().acquire_owned().await {
-        let Some(line) = log.lines.recv().await else {
+        let line = if is_past {
+            log.lines.recv_past().await
+        } else {
+            log.lines.recv().await
+        };
+        let Some(line) = line else {
+            if std::mem::take(&mut is_past) {
+                events.send((number, LogEvent::PastEnded)).await.ok()?;
+                continue;
+            }
             failure = failure.or_else(|| log.lines.failure().map(|error| error.to_string()));
             let Some(later) = &mut log.later else { break };
             let Some(lines) = later.next(&log.origin.container).await else {
@@ -399,9 +416,9 @@ async fn read(number: u64, mut log: OpenLog, events: mpsc::Sender<LogEvent>) -> 
             line: line.text,
             ..log.origin.clone()
         };
-        events.send((number, Some((entry, place)))).await.ok()?;
+        events.send((number, LogEvent::Line(entry, place))).await.ok()?;
     }
-    let _ = events.send((number, None)).await;
+    let _ = events.send((number, LogEvent::Ended)).await;
     let error = failure?;
     Some(Status::data_loss(format!(
         "lines may be missing, because a log file cannot be read: {error}: the log of the daemon names its folder"

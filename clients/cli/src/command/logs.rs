@@ -2,10 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use client::logs::{Follower, LogItem, SOON, SORTED, Subject};
+use client::logs::{Follower, LogItem, SORTED, Subject};
 use client::time;
 use client::whole_lines::WholeLines;
-use futures::{TryStreamExt, future, stream};
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt, future};
+use model::merge::{Merge, MergeTimeouts, Next};
 use model::spec::TaskSpec;
 use proto::host::{LogEntry, LogsRequest};
 
@@ -19,6 +21,12 @@ const _: () = assert!(client::whole_lines::PIECE == log_pattern::LOG_LINE_MAX);
 
 /// Number of logs that share a connection. Each needs a stream to every node, and two more while it is followed.
 const GROUP: usize = 10;
+/// The merge of several logs needs no limits, because each follower limits the wait for its nodes.
+const UNLIMITED: MergeTimeouts = MergeTimeouts {
+    first_ms: u64::MAX,
+    past_ms: u64::MAX,
+    later_ms: u64::MAX,
+};
 
 #[derive(clap::Args)]
 #[command(after_help = "On a manager, the container can be on any node.")]
@@ -58,7 +66,7 @@ pub(crate) struct ServiceLogsArgs {
 
 #[derive(clap::Args)]
 #[command(
-    after_help = "The lines of each service are sorted by time, but not those of different services. --follow does not show services that a later deploy adds."
+    after_help = "The lines of all services are sorted by time. --follow does not show services that a later deploy adds."
 )]
 #[command(mut_arg("details", |details| details.hide(true)))]
 #[command(mut_arg("container_name", |name| name.help("Show only the containers with this name [default: all]")))]
@@ -381,60 +389,76 @@ impl ShownLog {
     }
 }
 
-/// Shows the logs of several services or tasks. The lines of each one are sorted by time.
+/// Shows the logs of several services or tasks. All lines are sorted by time.
 pub(super) async fn of_services(client: &Client, mut logs: Vec<ShownLog>, which: &Which) -> Result<u8, Fail> {
     let mut warnings = BTreeSet::new();
-    let at_once = if which.follow { usize::MAX } else { GROUP };
-    for some in logs.chunks_mut(at_once) {
-        if !show(client, some, which, &mut warnings).await? {
-            break;
-        }
-    }
+    show(client, &mut logs, which, &mut warnings).await?;
     // A warning is an error only for a single task, because its log is then missing completely.
     Ok(u8::from(
         !warnings.is_empty() && logs.iter().any(|log| log.subject.task.is_some()),
     ))
 }
 
-/// Shows some logs at the same time. Returns false if the reader has closed the output.
+/// Shows logs until they end, or until the reader closes the output.
 async fn show(
     client: &Client,
     logs: &mut [ShownLog],
     which: &Which,
     warnings: &mut BTreeSet<String>,
-) -> Result<bool, Fail> {
-    let (mut surplus, mut followers) = (Vec::new(), Vec::new());
+) -> Result<(), Fail> {
+    let read = |index: usize, mut follower: Box<Follower<Fail>>| async move {
+        let item = follower.next().await;
+        (index, item, follower)
+    };
+    // A follower is either being read, or waits in the merge with its next line.
+    let mut reading = FuturesUnordered::new();
+    let mut merge = Merge::<(usize, LogEntry, Box<Follower<Fail>>)>::new(UNLIMITED);
+    let mut surplus = Vec::<BTreeMap<String, u64>>::new();
     for group in logs.chunks(GROUP) {
         let client = &client.on_one_connection();
         surplus.extend(future::try_join_all(group.iter().map(|log| log.surplus(client, which))).await?);
         for log in group {
-            let (index, patience) = (followers.len(), if which.follow { SOON } else { SORTED });
-            let mut follower = Follower::open(client, log.subject, log.request(which), patience).await?;
+            let mut follower = Follower::open(client, log.subject, log.request(which), SORTED).await?;
             if log.prefixes.is_compose {
                 follower.hide_removed_replicas();
             }
-            let items = stream::try_unfold(follower, |mut follower: Follower<Fail>| async move {
-                let item = follower.next().await?;
-                Ok::<_, Fail>(item.map(|item| (item, follower)))
-            });
-            followers.push(Box::pin(items.map_ok(move |item| (index, item))));
+            merge.add(reading.len() as u64, 0);
+            reading.push(read(reading.len(), Box::new(follower)));
         }
     }
-    let mut items = stream::select_all(followers);
     let mut out = Output::new(which.timestamps);
     let mut lines = Vec::from_iter(logs.iter().map(|_| WholeLines::default()));
-    while let Some((index, item)) = items.try_next().await? {
+    loop {
+        if let Next::Item((index, entry, follower)) = merge.next(0) {
+            reading.push(read(index, follower));
+            let Some(line) = lines[index].take(entry) else {
+                continue;
+            };
+            if let Some(left @ 1..) = surplus[index].get_mut(&line.task) {
+                *left -= 1;
+            } else if !logs[index].prefixes.print(&line, &mut out) {
+                return Ok(());
+            }
+            continue;
+        }
+        let next = if let Some(ready) = reading.next().now_or_never() {
+            ready
+        } else {
+            out.flush();
+            reading.next().await
+        };
+        let Some((index, item, follower)) = next else {
+            break;
+        };
+        let Some(item) = item? else {
+            merge.end(index as u64);
+            continue;
+        };
         let prefixes = &mut logs[index].prefixes;
         match item {
             LogItem::Line(_, entry) => {
-                let Some(line) = lines[index].take(entry) else {
-                    continue;
-                };
-                if let Some(left @ 1..) = surplus[index].get_mut(&line.task) {
-                    *left -= 1;
-                } else if !prefixes.print(&line, &mut out) {
-                    return Ok(false);
-                }
+                merge.push(index as u64, entry.time_ns, (index, entry, follower));
+                continue;
             }
             LogItem::Warning(text) => {
                 // The followers of several services find the same lost node.
@@ -451,12 +475,14 @@ async fn show(
                 prefixes.cache.clear();
             }
             LogItem::TaskRemoved(id) => prefixes.forget(id),
-            LogItem::Idle => out.flush(),
+            LogItem::Idle if follower.is_quiet() => merge.end_past(index as u64),
+            LogItem::Idle => {}
         }
+        reading.push(read(index, follower));
     }
     for (log, open) in logs.iter_mut().zip(&mut lines) {
         let _ = open.rest().all(|line| log.prefixes.print(&line, &mut out));
     }
     out.flush();
-    Ok(true)
+    Ok(())
 }
