@@ -360,7 +360,7 @@ classify! {
     host::HostNetwork { id, spec, subnets, gateways, created_at_ms, members, number }
     host::HostNetworkMember { container, name, address, address6, mac }
     host::ListHostNetworksReply { networks, of_cluster }
-    host::Event { kind, action, id, attributes, time_ns, cluster }
+    host::Event { kind, action, id, attributes, time_ns, cluster, entry, summary }
 }
 
 classify_oneof! {

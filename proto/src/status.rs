@@ -19,6 +19,9 @@ pub const ACCEPT_OLD: &str = "rswarm-accept-old";
 pub const BAD_TOKEN: &str = "rswarm-bad-token";
 /// Key of the gRPC metadata that marks a reply as old. The value is a warning for the user.
 pub const OLD: &str = "rswarm-old";
+/// Key of the gRPC metadata of a stream of events that does not reach back far enough. The value is the time from which the host has all
+/// events, in nanoseconds since 1970.
+pub const EVENTS_KEPT_SINCE: &str = "rswarm-events-kept-since";
 /// Key of the gRPC metadata with the service whose stop or unfinished run is the cause of a refusal.
 pub const WAITS_FOR: &str = "rswarm-waits-for";
 /// Key of the gRPC metadata with a random number that all calls of one `docker stack deploy` share.

@@ -52,6 +52,8 @@ pub(crate) struct EventReader {
     position: u64,
     /// Events from the files that come first.
     past: VecDeque<Arc<Event>>,
+    /// Present if wanted events may be lost: the time from which the host has all, in nanoseconds since 1970.
+    pub(crate) kept_since_ns: Option<u64>,
 }
 
 /// A container about which there are events.
@@ -207,10 +209,16 @@ impl EventLog {
         let position = if since_ns == 0 { state.last_ns } else { since_ns };
         let is_past = since_ns > 0 && !is_in_memory;
         let files = is_past.then(|| state.files.files());
+        let (last_ns, mut kept_since_ns) = (state.last_ns, state.unwritten_ns);
         drop(state);
-        let mut past = VecDeque::new();
-        for file in files.into_iter().flatten() {
+        let (mut past, mut follows_damage) = (VecDeque::new(), false);
+        for (number, file) in files.into_iter().flatten().enumerate() {
             let (events, damage) = file.read::<Event>();
+            // The older file exists only after a rotation, which may have replaced an even older one.
+            if let Some(first) = events.first().filter(|_| number == 0 || follows_damage) {
+                kept_since_ns = kept_since_ns.max(first.time_ns);
+            }
+            follows_damage = damage.is_some();
             if let Some(damage) = damage {
                 tracing::warn!("a client misses some past events: {damage}");
             }
@@ -221,7 +229,11 @@ impl EventLog {
                     .map(Arc::new),
             );
         }
+        if follows_damage {
+            kept_since_ns = last_ns;
+        }
         EventReader {
+            kept_since_ns: (is_past && kept_since_ns > since_ns).then_some(kept_since_ns),
             log: self.clone(),
             last,
             position,
@@ -333,6 +345,26 @@ mod tests {
             add(&log, &"x".repeat(1 << 20));
         }
         assert_eq!(slower.ready(), Err(FellBehind));
+    }
+
+    #[test]
+    fn a_reader_learns_that_the_history_does_not_reach_back() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let log = EventLog::open(folder.path().join("events"));
+        add(&log, "first");
+        assert_eq!(log.reader(1).kept_since_ns, None, "a young host has lost nothing");
+        for _ in 0..20 {
+            add(&log, &"x".repeat(1 << 20));
+        }
+        drop(log);
+        let log = EventLog::open(folder.path().join("events"));
+        let mut reader = log.reader(1);
+        let oldest = reader.ready().unwrap().unwrap();
+        assert!(oldest.id != "first");
+        assert_eq!(reader.kept_since_ns, Some(oldest.time_ns));
+        assert_eq!(log.reader(oldest.time_ns).kept_since_ns, None);
+        std::fs::write(folder.path().join("events.1"), "damage").unwrap();
+        assert!(log.reader(oldest.time_ns).kept_since_ns > Some(oldest.time_ns));
     }
 
     #[test]

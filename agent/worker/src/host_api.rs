@@ -348,11 +348,11 @@ impl Host for HostService {
         request: Request<w::EventsRequest>,
     ) -> Result<Response<Self::EventsStream>, Status> {
         let wanted = select::events::selection(&request.get_ref().filters)?;
-        Ok(filtered(events::stream(
+        Ok(events::stream(
             &self.containers.events,
             request.into_inner(),
             wanted,
-        )))
+        ))
     }
 
     async fn load_image(

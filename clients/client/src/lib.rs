@@ -43,6 +43,7 @@ pub mod process_table;
 pub mod project_containers;
 pub mod routes;
 pub mod stack;
+pub mod timeline;
 pub mod tokens;
 pub mod users;
 pub mod wait;

@@ -451,16 +451,23 @@ fn serve_port(manager: &Manager, agent: &Agent, mut ended: watch::Receiver<bool>
 
 /// Adds the events of the cluster to those of this host.
 async fn report_events(manager: Manager, agent: Agent) {
-    let for_clients = |event: ClusterEvent| proto::host::Event {
+    let for_clients = |event: ClusterEvent, entry: Option<u64>| proto::host::Event {
         kind: event.kind.into(),
         action: event.action.into(),
         id: event.id,
         attributes: event.attributes,
         time_ns: 0,
         cluster: true,
+        entry: entry.unwrap_or(0),
+        summary: entry.is_none(),
     };
-    let report = |events: Vec<ClusterEvent>| {
-        agent.add_cluster_events(events.into_iter().map(for_clients).collect());
+    let report = |events: Vec<ClusterEvent>, entry: Option<u64>| {
+        agent.add_cluster_events(
+            events
+                .into_iter()
+                .map(|event| for_clients(event, entry))
+                .collect(),
+        );
     };
     manager.report_events(report).await;
 }

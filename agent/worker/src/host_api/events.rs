@@ -7,8 +7,9 @@ use proto::host as w;
 use select::Selection;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::Status;
+use tonic::{Response, Status};
 
+use super::lists::filtered;
 use super::{Events, QUEUE};
 use crate::clock::now;
 use crate::events::EventLog;
@@ -18,9 +19,13 @@ pub(super) fn stream(
     log: &Arc<EventLog>,
     r: w::EventsRequest,
     wanted: Selection<w::Event>,
-) -> Events<w::Event> {
+) -> Response<Events<w::Event>> {
     let mut reader = log.reader(r.since_ns);
     let (sender, receiver) = mpsc::channel(QUEUE);
+    let mut reply = filtered(ReceiverStream::new(receiver));
+    if let Some(ns) = reader.kept_since_ns {
+        (reply.metadata_mut()).insert(proto::status::EVENTS_KEPT_SINCE, ns.into());
+    }
     tokio::spawn(async move {
         let left = r.until_ns.saturating_sub(now().0.saturating_mul(1_000_000));
         let end = async {
@@ -38,6 +43,7 @@ pub(super) fn stream(
                         return;
                     }
                 }
+                Ok(None) if r.only_past => return,
                 Ok(None) => tokio::select! {
                     () = reader.wait() => {}
                     () = &mut end => return,
@@ -50,5 +56,5 @@ pub(super) fn stream(
             }
         }
     });
-    ReceiverStream::new(receiver)
+    reply
 }

@@ -1,8 +1,10 @@
-//! `events`: shows what happens on a node.
+//! `events`: shows what happens on a node, or in the whole cluster.
 
 use std::collections::BTreeMap;
 
 use client::time;
+use client::timeline::{Timeline, TimelineItem};
+use model::object::Node;
 use proto::control::Filter;
 use proto::host::{Event, EventsRequest};
 use serde_json::{Value, json};
@@ -29,6 +31,9 @@ pub(crate) struct Args {
     /// Show the events of this node, by hostname or ID [default: this node]
     #[arg(long, value_name = "NODE")]
     node: Option<String>,
+    /// Show the events of the cluster and of all nodes, sorted by time, each with its node; the exit code is 1 if some are missing
+    #[arg(long, conflicts_with = "node")]
+    cluster: bool,
 }
 
 // The options that `compose events` shares. A doc comment here would replace the help of the commands.
@@ -52,6 +57,7 @@ impl EventPeriod {
                 .until
                 .map_or(0, |until| if until == 0 { time::now_ns() } else { until }),
             filters,
+            ..EventsRequest::default()
         }
     }
 }
@@ -67,14 +73,31 @@ fn condition(text: &str) -> Result<Filter, String> {
     Ok(filters.remove(0))
 }
 
-/// Returns the event in the JSON of Docker's API.
-fn value(event: &Event) -> Value {
-    json!(client::event_json::shown(event))
+/// The source of an event.
+#[derive(Clone, Copy)]
+enum Origin<'a> {
+    /// The only node that was asked.
+    Asked,
+    Cluster,
+    Node(&'a Node),
+}
+
+/// Returns the event in the JSON of Docker's API. An event of a timeline also has its node.
+fn value(event: &Event, origin: Origin<'_>) -> Value {
+    let mut value = json!(client::event_json::shown(event));
+    let (name, id) = match origin {
+        Origin::Asked => return value,
+        Origin::Cluster => ("", String::new()),
+        Origin::Node(node) => (node.description.hostname.as_str(), node.id.to_string()),
+    };
+    value["Node"] = name.into();
+    value["NodeID"] = id.into();
+    value
 }
 
 /// Renders the event with a template, in which some fields have another name than in the JSON.
-fn rendered(template: &Template, event: &Event) -> Result<String, Fail> {
-    let value = value(event);
+fn rendered(template: &Template, event: &Event, origin: Origin<'_>) -> Result<String, Fail> {
+    let value = value(event, origin);
     let image = event.attributes.get("image").cloned().unwrap_or_default();
     let aliases = [
         ("ID", json!(event.id)),
@@ -88,11 +111,16 @@ fn rendered(template: &Template, event: &Event) -> Result<String, Fail> {
 }
 
 /// Returns the event as a line, such as `2024-05-01T12:00:00.000000000Z container start 4386fb97867d (image=nginx, name=web)`.
-fn line(event: &Event) -> String {
+fn line(event: &Event, origin: Origin<'_>) -> String {
+    let node = match origin {
+        Origin::Asked => String::new(),
+        Origin::Cluster => "cluster ".into(),
+        Origin::Node(node) => format!("{} ", node.description.hostname),
+    };
     let attributes: BTreeMap<_, _> = event.attributes.iter().collect();
     let attributes: Vec<String> = attributes.into_iter().map(|(k, v)| format!("{k}={v}")).collect();
     let begin = format!(
-        "{} {} {} {}",
+        "{} {node}{} {} {}",
         time::rfc3339(event.time_ns),
         event.kind,
         event.action,
@@ -111,19 +139,49 @@ pub(crate) async fn run(client: &Client, args: Args) -> Result<u8, Fail> {
         None | Some("json" | "yaml") => None,
         Some(text) => Some(Template::parse(&text.replace("\\t", "\t").replace("\\n", "\n"))?),
     };
-    let node = node_id(client, args.node.as_deref()).await?;
+    let show = |event: &Event, origin: Origin<'_>| {
+        match (&template, args.format.as_deref()) {
+            (Some(template), _) => render::line(rendered(template, event, origin)?),
+            // The items of all events make one list.
+            (None, Some("yaml")) => render::yaml(&json!([value(event, origin)])),
+            (None, Some(_)) => render::line(value(event, origin).to_string()),
+            (None, None) => render::line(line(event, origin)),
+        }
+        Ok::<_, Fail>(())
+    };
     let request = args.period.request(args.filter.clone());
+    if args.cluster {
+        let with_node =
+            |node: Option<&Node>, event: Event| show(&event, node.map_or(Origin::Cluster, Origin::Node));
+        return show_timeline(client, request, with_node).await;
+    }
+    let node = node_id(client, args.node.as_deref()).await?;
     let mut events = client.host_of(node).events(request).await?.into_inner();
     while let Some(event) = events.message().await? {
-        match (&template, args.format.as_deref()) {
-            (Some(template), _) => render::line(rendered(template, &event)?),
-            // The items of all events make one list.
-            (None, Some("yaml")) => render::yaml(&json!([value(&event)])),
-            (None, Some(_)) => render::line(value(&event).to_string()),
-            (None, None) => render::line(line(&event)),
-        }
+        show(&event, Origin::Asked)?;
     }
     Ok(0)
+}
+
+/// Shows the events of all nodes, and warns of missing ones. The exit code is 1 after such a warning.
+pub(super) async fn show_timeline(
+    client: &Client,
+    request: EventsRequest,
+    show: impl Fn(Option<&Node>, Event) -> Result<(), Fail>,
+) -> Result<u8, Fail> {
+    // The nodes have their events also while the cluster has no quorum.
+    let client = client.accepting_old(render::warn);
+    let (mut timeline, mut code) = (Timeline::open(&client, request).await?, 0);
+    while let Some(item) = timeline.next().await? {
+        match item {
+            TimelineItem::Event(node, event) => show(node.as_deref(), event)?,
+            TimelineItem::Gap(text) => {
+                render::warn(&text);
+                code = 1;
+            }
+        }
+    }
+    Ok(code)
 }
 
 #[cfg(test)]
@@ -139,7 +197,7 @@ mod tests {
                 .map(|(k, v)| (k.to_owned(), v.to_owned()))
                 .into(),
             time_ns: 1_709_208_000_000_000_007,
-            cluster: false,
+            ..Event::default()
         }
     }
 
@@ -154,21 +212,28 @@ mod tests {
     fn an_event_is_one_line_or_json() {
         let mut event = event();
         assert_eq!(
-            line(&event),
+            line(&event, Origin::Asked),
             "2024-02-29T12:00:00.000000007Z container health_status: healthy 4386fb97 (env=test, image=nginx:1, name=web)"
         );
-        assert_eq!(value(&event)["timeNano"], 1_709_208_000_000_000_007_u64);
-        let render = |text: &str| rendered(&Template::parse(text).unwrap(), &event).unwrap();
+        assert_eq!(
+            value(&event, Origin::Asked)["timeNano"],
+            1_709_208_000_000_000_007_u64
+        );
+        let render = |text: &str| rendered(&Template::parse(text).unwrap(), &event, Origin::Asked).unwrap();
         assert_eq!(
             render("{{.From}} {{.Time}} {{.Status}}"),
             "nginx:1 1709208000 health_status: healthy"
         );
         for text in ["{{json .}}", "{{if .Time}}{{json .}}{{end}}"] {
             let shown: Value = serde_json::from_str(&render(text)).unwrap();
-            assert_eq!(shown, value(&event), "{text}");
+            assert_eq!(shown, value(&event, Origin::Asked), "{text}");
             assert_eq!(shown["status"], "health_status: healthy");
         }
         event.attributes = [("a".to_owned(), "b\u{1b}[2J\nc".to_owned())].into();
-        assert!(line(&event).ends_with("(a=b [2J c)"), "{}", line(&event));
+        assert!(
+            line(&event, Origin::Asked).ends_with("(a=b [2J c)"),
+            "{}",
+            line(&event, Origin::Asked)
+        );
     }
 }

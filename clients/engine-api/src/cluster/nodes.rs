@@ -104,7 +104,7 @@ async fn has_left(daemon: &Daemon, node: &str) -> Result<bool, ApiError> {
         since_ns: 1,
         // The event can follow the change by a moment.
         until_ns: client::time::now_ns() + 500_000_000,
-        filters: Vec::new(),
+        ..EventsRequest::default()
     };
     let mut events = daemon.host().events(request).await?.into_inner();
     while let Some(event) = events.message().await? {

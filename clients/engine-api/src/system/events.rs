@@ -25,6 +25,7 @@ fn period(params: &Params) -> Result<EventsRequest, ApiError> {
         since_ns: if until_ns > 0 { since_ns.max(1) } else { since_ns },
         until_ns,
         filters: params.filters()?,
+        ..EventsRequest::default()
     })
 }
 
@@ -61,6 +62,7 @@ mod tests {
                 .collect(),
             time_ns: 1_700_000_000_000_000_005,
             cluster: kind == "service",
+            ..Event::default()
         }
     }
 

@@ -14,10 +14,13 @@ const PAUSE: Duration = Duration::from_millis(200);
 impl Manager {
     /// Calls `report` with the events of each change of the cluster while this host is a manager. Needs a runtime with several threads,
     /// because `report` may block. Never returns.
-    pub async fn report_events(&self, report: impl Fn(Vec<ClusterEvent>)) {
-        let report_all = |events: Vec<ClusterEvent>| {
+    ///
+    /// `report` also gets the index of the log entry, which is the same on all managers. It is absent if the events only sum up entries
+    /// that this manager has missed, and that the leader has reported.
+    pub async fn report_events(&self, report: impl Fn(Vec<ClusterEvent>, Option<u64>)) {
+        let report_all = |events: Vec<ClusterEvent>, entry: Option<u64>| {
             if !events.is_empty() {
-                tokio::task::block_in_place(|| report(events));
+                tokio::task::block_in_place(|| report(events, entry));
             }
         };
         let mut membership = self.membership();
@@ -37,11 +40,12 @@ impl Manager {
                 match event {
                     LogEvent::Applied(changes) => {
                         crate::restart_counts::count(&changes);
-                        report_all(events(&changes));
+                        report_all(events(&changes), Some(changes.index));
                     }
                     LogEvent::Replaced => {
                         let changes = changes_between(&known, &log.read());
-                        report_all(events(&changes));
+                        let leads = log.leader().is_some_and(|(leader, _)| leader == self.node_id());
+                        report_all(events(&changes), leads.then_some(changes.index));
                     }
                 }
                 known = log.read();

@@ -1,21 +1,17 @@
 //! `compose events`: the events of a project's containers on all nodes, in the forms of Compose.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
-use model::object::Node;
 use proto::host::Event;
 use serde_json::json;
 
 use super::deployed::Deployed;
 use crate::client::{Client, Fail};
-use crate::command::events::EventPeriod;
+use crate::command::events::{EventPeriod, show_timeline};
 use crate::{filters, render};
 
 /// The attribute of an event that names the service of its container.
 const SERVICE_ATTRIBUTE: &str = "com.docker.swarm.service.name";
-/// Time in which a node must begin its stream. A slower one is left out.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(clap::Args)]
 pub(super) struct ComposeEventsArgs {
@@ -77,34 +73,14 @@ pub(super) async fn run(client: &Client, project: &Deployed, args: ComposeEvents
         "type=container".into(),
         client::stack::label(&project.name),
     ])?);
-    let follow = async |node: &Node| {
-        let mut host = client.host_of(Some(node.id));
-        let reply = tokio::time::timeout(ANSWER_TIMEOUT, host.events(request.clone())).await;
-        let mut events = reply.map_err(|_| Fail::new("no answer in time"))??.into_inner();
-        while let Some(event) = events.message().await? {
-            if let Some(key) = event
-                .attributes
-                .get(SERVICE_ATTRIBUTE)
-                .and_then(|name| keys.get(name))
-            {
-                render::line(line(event, key, args.json));
-            }
+    show_timeline(client, request, |_, event| {
+        let service = event.attributes.get(SERVICE_ATTRIBUTE);
+        if let Some(key) = service.and_then(|name| keys.get(name)) {
+            render::line(line(event, key, args.json));
         }
-        Ok::<_, Fail>(())
-    };
-    let is_complete = async |node: &Node| {
-        let followed = follow(node).await;
-        if let Err(error) = &followed {
-            render::warn(&format!(
-                "node {} is left out until you run the command again: {}",
-                node.description.hostname, error.message
-            ));
-        }
-        followed.is_ok()
-    };
-    let nodes = client.nodes(&[]).await?;
-    let complete = futures::future::join_all(nodes.iter().map(|(node, _)| is_complete(node))).await;
-    Ok(complete.contains(&false).into())
+        Ok(())
+    })
+    .await
 }
 
 #[cfg(test)]
