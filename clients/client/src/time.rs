@@ -29,6 +29,20 @@ pub fn ago(at_ms: u64) -> String {
     format!("{} ago", rough_duration(now().0.saturating_sub(at_ms) / 1000))
 }
 
+/// Prints a span in seconds as the nearest number of its unit, in lower case: 1 h 53 min are `2 hours`.
+pub fn rounded_span(seconds: u64) -> String {
+    let unit = match seconds {
+        0..60 => 1,
+        60..3600 => 60,
+        3600..172_800 => 3600,
+        172_800..1_209_600 => 86_400,
+        1_209_600..5_184_000 => 7 * 86_400,
+        5_184_000..63_072_000 => 30 * 86_400,
+        _ => 365 * 86_400,
+    };
+    rough_duration(seconds.saturating_add(unit / 2) / unit * unit).to_lowercase()
+}
+
 /// A time in milliseconds since 1970. 0 stands for an event that has not happened, which has the first time of Go.
 pub fn shown(ms: u64) -> String {
     match ms {
@@ -154,6 +168,20 @@ mod tests {
             "1.x",
         ] {
             assert!(parse(text, now).is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_span_is_rounded_to_the_nearest_unit() {
+        for (seconds, wanted) in [
+            (59, "59 seconds"),
+            (119, "2 minutes"),
+            (80 * 60, "about an hour"),
+            (113 * 60, "2 hours"),
+            (2 * 86_400 - 5, "2 days"),
+            (90 * 86_400 - 5, "3 months"),
+        ] {
+            assert_eq!(rounded_span(seconds), wanted);
         }
     }
 

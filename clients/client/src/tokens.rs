@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use model::object::{Access, AccessEntry, Token, TokenKind};
-use model::units::{parse_duration, rough_duration};
+use model::units::parse_duration;
 use model::{InvalidValue, Timestamp};
 use proto::control::ListAccessRequest;
 
@@ -76,8 +76,7 @@ pub fn kind_name(kind: TokenKind) -> &'static str {
 /// Says when something ends, such as `in 3 months`.
 pub fn ends(at_ms: u64, now: Timestamp) -> String {
     match at_ms.checked_sub(now.0) {
-        // Without the rounding, a new token of 2 days would end in 47 hours.
-        Some(left) => format!("in {}", rough_duration((left + left / 100) / 1000).to_lowercase()),
+        Some(left) => format!("in {}", crate::time::rounded_span(left / 1000)),
         None => "expired".into(),
     }
 }

@@ -1,5 +1,7 @@
 // The script of every page: it keeps live parts up to date, and serves the keyboard. Pages can be read without it.
 
+import { timeText, writeTimes } from "./times.js";
+
 /** The first and the longest wait before a lost stream is opened again, in milliseconds. */
 const RETRY_FIRST = 500;
 const RETRY_MAX = 5000;
@@ -42,6 +44,7 @@ export function parse(html) {
   const template = document.createElement("template");
   template.innerHTML = policy.createHTML(html);
   labelCells(template.content);
+  writeTimes(template.content);
   return template.content;
 }
 
@@ -57,7 +60,7 @@ export function setStale(isStale) {
   if (!isStale) freshAt = new Date();
   if (!warning || warning.hidden !== isStale) return;
   warning.hidden = !isStale;
-  warning.textContent = isStale ? `Stale since ${freshAt.toLocaleTimeString()}. The connection is lost; trying again.` : "";
+  warning.textContent = isStale ? `Stale since ${timeText(freshAt)}. The connection is lost; trying again.` : "";
 }
 
 /**
@@ -264,7 +267,7 @@ function pointAt({ target, clientX }) {
   const index = Math.min(values.length - 1, Math.round((clientX - left) / step));
   const at = new Date(Number(charts.getAttribute("data-first")) + index * Number(charts.getAttribute("data-step")));
   const near = [...plot.querySelectorAll(".deploy")].filter((mark) => Math.abs(Number(mark.getAttribute("x1")) - index) * step < DEPLOY_REACH);
-  const lines = [`${values[index] || "No figure"} at ${at.toLocaleTimeString()}`, ...near.slice(0, DEPLOYS_NAMED).map((mark) => mark.textContent)];
+  const lines = [`${values[index] || "No figure"} at ${timeText(at)}`, ...near.slice(0, DEPLOYS_NAMED).map((mark) => mark.textContent)];
   if (near.length > DEPLOYS_NAMED) lines.push(`and ${near.length - DEPLOYS_NAMED} more`);
   showTip(lines.join("\n"), left + index * step, top);
   Object.assign(ruler.style, { left: `${left + index * step}px`, top: `${top}px`, height: `${height}px` });

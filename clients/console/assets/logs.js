@@ -1,6 +1,7 @@
 // Follows a log. The page rests while the user reads earlier lines, and closes its stream while it is hidden.
 
 import { byId, element, isAtEnd, styled } from "./styled.js";
+import { exactTime, timeText } from "./times.js";
 
 /** @typedef {{time: number, task: string, name: string, stderr: boolean, text: import("./styled.js").Run[], cut: boolean}} Line */
 /** @typedef {{lines: Line[], skipped: number, warnings: string[], position: string}} Batch */
@@ -10,17 +11,19 @@ const ROWS_MAX = 2000;
 const CHARACTERS_MAX = 500_000;
 /** Maximum number of marked matches in a row. */
 const MARKS_MAX = 20;
+/** Maximum number of warnings above the lines. */
+const WARNINGS_MAX = 5;
 const RETRY_MS = 2000;
 /** The angle between the hues of two tasks, in degrees. Hues lie between 70 and 340, because red means an error. */
 const HUE_STEP = 103;
 
 const box = byId("log", HTMLElement);
+const warnings = byId("log-warnings", HTMLElement);
 const state = byId("log-state", HTMLElement);
 const follow = byId("log-follow", HTMLButtonElement);
 const form = byId("log-form", HTMLFormElement);
 const search = box.dataset.search ?? "";
 const matches = new RegExp(`(${search.replace(/[\\^$.*+?()[\]{}|]/g, "\\$&")})`, "iu");
-const clock = new Intl.DateTimeFormat(undefined, { hour: "2-digit", minute: "2-digit", second: "2-digit", hourCycle: "h23" });
 
 /** @type {(Line | string)[]} Lines and notes that the page does not show yet. */
 let queue = [];
@@ -61,15 +64,13 @@ function mark(parent) {
 /** @param {Line | string} line */
 function row(line) {
   if (typeof line === "string") return element("div", "log-note", line);
-  const time = element("time", "", clock.format(line.time));
-  time.title = new Date(line.time).toISOString();
   const task = element("a", "", line.name);
   task.setAttribute("href", `/tasks/${encodeURIComponent(line.task)}`);
   task.tabIndex = -1;
   const text = element("span", "log-text", ...styled(line.text));
   if (search) mark(text);
   if (line.cut) text.append(element("em", "", " … the rest of this long line is not shown"));
-  const made = element("div", line.stderr ? "log-line log-stderr" : "log-line", time, task, text);
+  const made = element("div", line.stderr ? "log-line log-stderr" : "log-line", exactTime(line.time), task, text);
   if (hues.size > ROWS_MAX) hues.clear();
   if (!hues.has(line.task)) hues.set(line.task, 70 + ((190 + hues.size * HUE_STEP) % 270));
   made.style.setProperty("--hue", String(hues.get(line.task)));
@@ -102,6 +103,16 @@ function draw() {
   nextDraw = began + 4 * (performance.now() - began);
 }
 
+/**
+ * Shows a warning above the box, where no line can push it out of sight. It has a time, because its cause may pass.
+ * @param {string} text
+ */
+function warn(text) {
+  [...warnings.children].find((earlier) => earlier.textContent.endsWith(text))?.remove();
+  warnings.append(element("div", "notice warn", element("div", "", exactTime(Date.now()), `: ${text}`)));
+  if (warnings.childElementCount > WARNINGS_MAX) warnings.firstElementChild?.remove();
+}
+
 /** @param {Batch} batch */
 function take(batch) {
   position = batch.position;
@@ -109,7 +120,8 @@ function take(batch) {
     skipped += batch.skipped + queue.length;
     queue = [];
   }
-  queue.push(...batch.lines, ...batch.warnings.map((text) => `Warning: ${text}`));
+  queue.push(...batch.lines);
+  batch.warnings.forEach(warn);
   let room = CHARACTERS_MAX;
   const tooOld = queue.findLastIndex((item, number) => (room -= size(item)) < 0 || queue.length - number >= ROWS_MAX);
   skipped += queue.splice(0, tooOld + 1).length;
@@ -138,7 +150,7 @@ function connect() {
  */
 function retry(failed, why) {
   failed.close();
-  if (!state.textContent.startsWith("Stale")) state.textContent = `Stale since ${clock.format(Date.now())}: ${why}`;
+  if (!state.textContent.startsWith("Stale")) state.textContent = `Stale since ${timeText(Date.now())}: ${why}`;
   setTimeout(() => source === failed && connect(), RETRY_MS);
 }
 
@@ -154,16 +166,5 @@ follow.addEventListener("click", () => {
   box.focus();
 });
 form.addEventListener("change", (event) => event.target instanceof HTMLSelectElement && form.requestSubmit());
-// Lines show the time of the browser, so a time without a zone means that too. The URL gets UTC, so that it can be shared.
-form.addEventListener("formdata", ({ formData }) => {
-  for (const name of ["since", "until"]) {
-    const text = String(formData.get(name)).trim();
-    const [, day, time] = /^(\d{4}-\d\d-\d\d)?[T ]?(\d?\d:\d\d(?::\d\d)?)?$/.exec(text) ?? [];
-    if (!day && !time) continue;
-    // Swedish dates have the form of ISO 8601.
-    const at = new Date(`${day ?? new Date().toLocaleDateString("sv")}T${(time ?? "0:00").replace(/^\d:/, "0$&")}`);
-    if (!Number.isNaN(at.getTime())) formData.set(name, at.toISOString().replace(".000", ""));
-  }
-});
 document.addEventListener("visibilitychange", connect);
 connect();

@@ -19,6 +19,7 @@ const FILES: &[(&str, &str)] = &[
     ("logs.js", include_str!("../assets/logs.js")),
     ("styled.js", include_str!("../assets/styled.js")),
     ("terminal.js", include_str!("../assets/terminal.js")),
+    ("times.js", include_str!("../assets/times.js")),
     ("tools.css", include_str!("../assets/tools.css")),
     ("icon.svg", include_str!("../assets/icon.svg")),
 ];

@@ -10,6 +10,7 @@ use proto::control::ListAuditRequest;
 
 use crate::error::PageError;
 use crate::form::FormFields;
+use crate::times;
 use crate::view::layout::{self, Section};
 use crate::view::{audit as view, parts, trouble};
 use crate::visit::Visit;
@@ -32,17 +33,13 @@ async fn show(visit: Visit, query: FormFields) -> Response {
 }
 
 async fn search(visit: &Visit, query: &FormFields) -> Result<Markup, PageError> {
-    let since_ns = match query.get("since") {
-        "" => Ok(0),
-        text => client::time::parse(text, client::time::now_ns()),
-    };
+    let (since_ns, until_ns) = times::period(query.get("since"), query.get("until"), client::time::now_ns())?;
     let request = ListAuditRequest {
         stack: query.get("stack").into(),
         who: query.get("who").into(),
         object: query.get("object").into(),
-        since_ms: since_ns.map_err(|error| PageError::new(StatusCode::BAD_REQUEST, error.to_string()))?
-            / 1_000_000,
-        until_ms: query.number("before")?.unwrap_or(0),
+        since_ms: since_ns / 1_000_000,
+        until_ms: query.number("before")?.unwrap_or(until_ns.div_ceil(1_000_000)),
         only_refused: !query.get("refused").is_empty(),
         limit: PAGE_RECORDS,
     };

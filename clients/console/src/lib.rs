@@ -13,6 +13,7 @@ mod live;
 mod receipts;
 mod routes;
 mod submissions;
+mod times;
 mod view;
 mod visit;
 
@@ -26,6 +27,7 @@ mod actions;
 mod audit;
 mod pages;
 mod setup;
+mod timeline;
 
 // Logs, terminals and deploys.
 mod deploy_page;

@@ -23,11 +23,11 @@ use serde::Deserialize;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use crate::error::PageError;
-use crate::pages;
 use crate::view::actions::quoted;
 use crate::view::layout::{self, Section};
 use crate::view::{self, parts};
 use crate::visit::Visit;
+use crate::{pages, times};
 use batch::LogCollector;
 
 /// The number of earlier lines of each task with which a page begins.
@@ -128,18 +128,7 @@ impl LogQuery {
 
     /// The request for all chosen lines that exist.
     fn request(&self, now_ns: u64) -> Result<LogsRequest, PageError> {
-        let refused = |why: String| PageError::new(StatusCode::BAD_REQUEST, why);
-        let time = |text: &str| match text.trim() {
-            "" => Ok(0),
-            text => (client::time::parse(text, now_ns).map(|ns| ns.max(1)))
-                .map_err(|why| refused(why.to_string())),
-        };
-        let (since_ns, until_ns) = (time(&self.since)?, time(&self.until)?);
-        if (1..since_ns).contains(&until_ns) {
-            return Err(refused(
-                "The end is before the beginning: swap the two times.".into(),
-            ));
-        }
+        let (since_ns, until_ns) = times::period(&self.since, &self.until, now_ns)?;
         // Codes of colours may stand between the words of a line. So nodes look for one word, and the collector for the whole text.
         let search = self.search();
         let word = search
@@ -236,14 +225,14 @@ fn viewer(query: &LogQuery, subject: &str, task: &TaskSpec, may_read: bool) -> M
                     option value=(value) selected[query.only == value] { (name) }
                 }
             }
-            input.log-time name="since" value=(query.since) placeholder="Since: 15m, 14:30" aria-label="Since";
-            input.log-time name="until" value=(query.until) placeholder="Until: now" aria-label="Until";
+            (times::period_fields(&query.since, &query.until, "15m, 14:30"))
             button { "Search" }
             button name="download" value="true" { "Download" }
             span #log-state .muted role="status" { @if mistake.is_none() { "Connecting…" } }
             button #log-follow .primary type="button" hidden { "Follow" }
         }
         @if let Some(mistake) = &mistake { (parts::notice(parts::Tone::Bad, parts::sentence(&mistake.message))) }
+        #log-warnings aria-live="polite" {}
         #log .tool-screen hidden[mistake.is_some()] tabindex="0" role="region" aria-label="Lines of the log" data-stream=(stream) data-search=(search) data-empty=(nothing) {}
         @if !search.is_empty() {
             p.muted { "This page searches at least the last " (SEARCH_TAIL / 1000) ",000 lines of each task. The download and the command search all lines." }

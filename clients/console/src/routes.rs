@@ -12,6 +12,7 @@ pub(crate) fn pages() -> Router {
         .merge(crate::access::routes())
         .merge(crate::actions::routes())
         .merge(crate::audit::routes())
+        .merge(crate::timeline::routes())
         .merge(crate::setup::routes())
         .merge(crate::logs::routes())
         .merge(crate::terminal::routes())

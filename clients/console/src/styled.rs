@@ -72,6 +72,13 @@ pub(crate) fn read(text: &str) -> Vec<StyledRun> {
     line
 }
 
+/// Splits a line of a log at its carriage returns, with which progress bars overwrite themselves. Returns at least one line.
+pub(crate) fn lines(line: &[u8]) -> impl Iterator<Item = &[u8]> {
+    let parts = line.split(|byte| matches!(byte, b'\r' | b'\n'));
+    let mut parts = parts.filter(|part| !part.is_empty());
+    std::iter::once(parts.next().unwrap_or_default()).chain(parts)
+}
+
 /// Returns one line without its colours and control characters.
 pub(crate) fn plain(line: &[u8]) -> String {
     read(&String::from_utf8_lossy(line))

@@ -23,6 +23,7 @@ pub(crate) mod rollout;
 pub(crate) mod service;
 pub(crate) mod stack;
 pub(crate) mod task;
+pub(crate) mod timeline;
 pub(crate) mod trouble;
 pub(crate) mod volume;
 pub(crate) mod volumes;

@@ -94,7 +94,7 @@ async fn name_contents(daemon: &Daemon, volume: &str, id: &str) -> Markup {
     match saved.iter().find(|line| line.restic_id == id) {
         Some(line) => named(
             &line.id,
-            html! { ", made at " (client::time::shown(line.at_ms)) " (restic " (short) ")" },
+            html! { ", made at " (crate::times::exact(model::Timestamp(line.at_ms))) " (restic " (short) ")" },
         ),
         None => html! {
             (named(&format!("restic {short}"), html! {}))

@@ -1,6 +1,6 @@
 //! Chooses the lines of a log that go to the browser, so that neither a flood nor a huge line overwhelms it.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 
 use client::logs::LogItem;
 use client::whole_lines::WholeLines;
@@ -15,6 +15,10 @@ const LINES_MAX: usize = 1000;
 const BYTES_MAX: usize = 256 << 10;
 /// Maximum size of a line, in bytes. Nodes send longer lines in pieces of 16 KiB.
 const LINE_MAX: usize = 8 << 10;
+/// Bytes that are shown before a match that lies beyond [`LINE_MAX`].
+const BEFORE_MATCH: usize = 200;
+/// Bytes at the end of a piece that are searched again with the next one. The longest search has 800.
+const OVERLAP: usize = 1 << 10;
 /// Maximum number of colours in a line. Each is an element of the page.
 const RUNS_MAX: usize = 24;
 /// Maximum number of remembered names of tasks that were removed. Their last lines may still come.
@@ -44,6 +48,14 @@ pub(super) struct LogBatch {
     position: String,
 }
 
+/// The state of an output inside a line that comes in several pieces.
+enum LongLine {
+    /// A part of the line is shown, and the rest is left out.
+    Shown,
+    /// The search has found nothing yet. A match may begin in these last bytes.
+    Searched(Vec<u8>),
+}
+
 /// Collects the newest lines that contain a text.
 #[derive(Default)]
 pub(super) struct LogCollector {
@@ -51,11 +63,12 @@ pub(super) struct LogCollector {
     search: String,
     names: BTreeMap<String, String>,
     removed: VecDeque<String>,
-    /// The outputs that are inside a long line whose beginning is shown.
-    inside_line: BTreeSet<(String, bool)>,
+    /// The outputs that are inside a long line, by task; true is standard error.
+    inside_line: BTreeMap<(String, bool), LongLine>,
     /// The long lines of a download whose ends have not come yet.
     unfinished: WholeLines,
-    entries: VecDeque<LogEntry>,
+    /// The lines of the next batch, each with whether its end is cut off.
+    entries: VecDeque<(LogEntry, bool)>,
     bytes: usize,
     position: u64,
     next: LogBatch,
@@ -81,15 +94,39 @@ impl LogCollector {
                     && let Some(oldest) = self.removed.pop_front()
                 {
                     self.names.remove(&oldest);
-                    self.inside_line.retain(|(task, _)| *task != oldest);
+                    self.inside_line.retain(|(task, _), _| *task != oldest);
                 }
             }
             LogItem::Node(_) | LogItem::Idle => {}
         }
     }
 
-    fn is_wanted(&self, entry: &LogEntry) -> bool {
-        self.search.is_empty() || styled::plain(&entry.line).to_lowercase().contains(&self.search)
+    fn is_wanted(&self, line: &[u8]) -> bool {
+        self.search.is_empty() || styled::plain(line).to_lowercase().contains(&self.search)
+    }
+
+    /// Returns a wanted line from its beginning, or from shortly before a match that would be cut off. `is_later_piece`: the bytes lack
+    /// the beginning of their line.
+    fn excerpt(&self, line: &[u8], is_later_piece: bool) -> Vec<u8> {
+        if self.search.is_empty() || (line.len() <= LINE_MAX && !is_later_piece) {
+            return line.to_vec();
+        }
+        let text = styled::plain(line);
+        let found = text.to_lowercase().find(&self.search).unwrap_or(0);
+        // A letter may have another length in lower case.
+        let mut lowered = 0;
+        let at = text.char_indices().find_map(|(at, sign)| {
+            lowered += sign.to_lowercase().map(char::len_utf8).sum::<usize>();
+            (lowered > found).then_some(at)
+        });
+        match at.filter(|at| is_later_piece || at + OVERLAP > LINE_MAX) {
+            Some(at) => format!(
+                "… {}",
+                &text[text.floor_char_boundary(at.saturating_sub(BEFORE_MATCH))..]
+            )
+            .into(),
+            None => text.into(),
+        }
     }
 
     /// Returns the text that an item adds to a downloaded file.
@@ -106,48 +143,69 @@ impl LogCollector {
 
     fn file_line(&mut self, piece: LogEntry) -> Option<String> {
         let line = self.unfinished.take(piece)?;
-        self.written(&line)
+        Some(self.written(&line))
     }
 
     /// Returns the lines that the log has left unfinished, for the end of a downloaded file.
     pub(super) fn file_end(&mut self) -> String {
         let mut unfinished = std::mem::take(&mut self.unfinished);
-        unfinished.rest().filter_map(|line| self.written(&line)).collect()
+        unfinished.rest().map(|line| self.written(&line)).collect()
     }
 
-    fn written(&self, entry: &LogEntry) -> Option<String> {
-        self.is_wanted(entry).then(|| {
-            let name = self.names.get(&entry.task).unwrap_or(&entry.task);
-            let time = client::time::rfc3339(entry.time_ns);
-            format!("{time} {name} | {}\n", styled::plain(&entry.line))
-        })
+    fn written(&self, entry: &LogEntry) -> String {
+        let name = self.names.get(&entry.task).unwrap_or(&entry.task);
+        let time = client::time::rfc3339(entry.time_ns);
+        let wanted = styled::lines(&entry.line).filter(|line| self.is_wanted(line));
+        String::from_iter(wanted.map(|line| format!("{time} {name} | {}\n", styled::plain(line))))
     }
 
     fn add_line(&mut self, mut entry: LogEntry) {
         self.position = self.position.max(entry.time_ns);
-        let goes_on = entry.line.len() > LINE_MAX && !entry.line.ends_with(b"\n");
-        let output = || (entry.task.clone(), entry.stderr);
-        if !self.inside_line.is_empty() && self.inside_line.contains(&output()) {
-            if !goes_on {
-                self.inside_line.remove(&output());
+        let piece = std::mem::take(&mut entry.line);
+        let output = (entry.task.clone(), entry.stderr);
+        let has_open_end = piece.len() > LINE_MAX && !matches!(piece.last(), Some(b'\n' | b'\r'));
+        let mut begun = self.inside_line.remove(&output);
+        // A piece that begins with the end of a long line has no more of it.
+        begun.take_if(|_| piece.starts_with(b"\r") && !piece.trim_ascii().is_empty());
+        let mut lines = styled::lines(&piece).peekable();
+        while let Some(line) = lines.next() {
+            let goes_on = has_open_end && lines.peek().is_none();
+            let state = match begun.take() {
+                Some(LongLine::Shown) => LongLine::Shown,
+                Some(LongLine::Searched(before)) => {
+                    self.offer(&entry, &[&before[..], line].concat(), true, goes_on)
+                }
+                None => self.offer(&entry, line, false, goes_on),
+            };
+            if goes_on {
+                self.inside_line.insert(output.clone(), state);
             }
-            return;
         }
-        if !self.is_wanted(&entry) {
-            return;
+    }
+
+    /// Adds a line or a piece of one to the next batch, if it is wanted. `origin` has its task and its time.
+    fn offer(&mut self, origin: &LogEntry, text: &[u8], is_later_piece: bool, goes_on: bool) -> LongLine {
+        if !self.is_wanted(text) {
+            return LongLine::Searched(text[text.len().saturating_sub(OVERLAP)..].to_vec());
         }
-        if goes_on {
-            self.inside_line.insert(output());
-        }
-        entry.line.truncate(LINE_MAX + 1);
-        self.bytes += entry.line.len();
-        self.entries.push_back(entry);
+        let mut line = self.excerpt(text, is_later_piece);
+        let is_cut = goes_on || line.len() > LINE_MAX;
+        line.truncate(LINE_MAX);
+        self.bytes += line.len();
+        self.entries.push_back((
+            LogEntry {
+                line,
+                ..origin.clone()
+            },
+            is_cut,
+        ));
         while (self.entries.len() > LINES_MAX || self.bytes > BYTES_MAX)
-            && let Some(oldest) = self.entries.pop_front()
+            && let Some((oldest, _)) = self.entries.pop_front()
         {
             self.bytes -= oldest.line.len();
             self.next.skipped += 1;
         }
+        LongLine::Shown
     }
 
     /// Whether a batch would show something.
@@ -157,12 +215,12 @@ impl LogCollector {
 
     pub(super) fn take(&mut self) -> LogBatch {
         self.bytes = 0;
-        let lines = self.entries.drain(..).map(|entry| ShownLine {
+        let lines = self.entries.drain(..).map(|(entry, cut)| ShownLine {
             time: entry.time_ns / 1_000_000,
             name: self.names.get(&entry.task).unwrap_or(&entry.task).clone(),
             stderr: entry.stderr,
             text: legible(&entry.line),
-            cut: entry.line.len() > LINE_MAX && !entry.line.ends_with(b"\n"),
+            cut,
             task: entry.task,
         });
         LogBatch {
@@ -216,7 +274,49 @@ mod tests {
         let pieces = std::iter::repeat_n("x".repeat(16 << 10), 640).chain(["x\n".into(), "next\n".into()]);
         let lines = batch("", pieces).lines;
         let shown = lines.iter().map(|line| (line.text[0].0.len(), line.cut));
-        assert_eq!(Vec::from_iter(shown), [(LINE_MAX + 1, true), (4, false)]);
+        assert_eq!(Vec::from_iter(shown), [(LINE_MAX, true), (4, false)]);
+    }
+
+    #[test]
+    fn a_match_is_shown_wherever_it_is_in_a_long_line() {
+        let piece = client::whole_lines::PIECE;
+        for before in [0, LINE_MAX - 3, LINE_MAX + 1, piece - 3, 5 * piece] {
+            let line = format!("{}Needle{}\n", "x".repeat(before), "y".repeat(2 * piece));
+            let pieces = line.as_bytes().chunks(piece);
+            let lines = batch(
+                "needle",
+                pieces.map(|bytes| String::from_utf8_lossy(bytes).into()),
+            )
+            .lines;
+            let [line] = lines.as_slice() else {
+                panic!("{before}: {} lines", lines.len());
+            };
+            let text = &line.text[0].0;
+            assert!(text.contains("Needle") && line.cut, "{before}");
+            assert_eq!(text.starts_with('…'), before > 0, "{before}");
+        }
+        let wide = batch("needle", [format!("{}needle\n", "İ".repeat(LINE_MAX - 9))]).lines;
+        assert!(wide[0].text[0].0.ends_with("İneedle") && !wide[0].cut);
+    }
+
+    #[test]
+    fn a_carriage_return_ends_a_line() {
+        let pieces = ["\r10%\r20%\r\n", "\r\n", "done\n"].map(String::from);
+        let shown = |search| {
+            let lines = batch(search, pieces.clone()).lines;
+            Vec::from_iter(
+                lines
+                    .iter()
+                    .map(|line| String::from_iter(line.text.iter().map(|run| &*run.0))),
+            )
+        };
+        assert_eq!(shown(""), ["10%", "20%", "", "done"]);
+        assert_eq!(shown("20"), ["20%"]);
+        let file = LogCollector::default().file_line(LogEntry {
+            line: pieces[0].clone().into(),
+            ..LogEntry::default()
+        });
+        assert_eq!(file.unwrap().lines().count(), 2);
     }
 
     #[test]

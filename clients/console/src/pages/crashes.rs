@@ -22,6 +22,8 @@ use crate::visit::{Daemon, Visit};
 const READ_TIMEOUT: Duration = Duration::from_secs(2);
 /// Shortest time between two reads of one tab, because each makes a record in the audit log.
 const READ_PAUSE: Duration = Duration::from_secs(60);
+/// Maximum number of shown lines. A progress bar makes many of one.
+const SHOWN_MAX: usize = 30;
 
 /// The lines that a tab has read, with their time, and their task if the read succeeded.
 pub(super) type CrashLines = Arc<Mutex<Option<(Instant, Option<TaskId>, Markup)>>>;
@@ -82,7 +84,9 @@ fn last_crash<'a>(counted: &CountedService, tasks: &'a [Arc<Task>], has_restarts
 /// Returns the lines, and whether the node has sent all of them.
 async fn read(daemon: &Daemon, task: &Task) -> Result<(Markup, bool), PageError> {
     let last = client::stack::last_lines(daemon, task).await?;
-    let lines = Vec::from_iter(last.lines.iter().map(|line| cut(&styled::plain(line))));
+    let parts = last.lines.iter().flat_map(|line| styled::lines(line));
+    let lines = Vec::from_iter(parts.map(|line| cut(&styled::plain(line))));
+    let lines = &lines[lines.len().saturating_sub(SHOWN_MAX)..];
     let log = html! {
         @if !lines.is_empty() { pre tabindex="0" { (lines.join("\n")) } }
         @if let Some(why) = &last.warning {
@@ -91,7 +95,7 @@ async fn read(daemon: &Daemon, task: &Task) -> Result<(Markup, bool), PageError>
             p.muted { "The log of the task has no lines." }
         }
         p.muted {
-            "Last lines of " (task.name()) ", which ended at " (task.over_at().date().format("%H:%M:%S UTC")) ". "
+            "Last lines of " (task.name()) ", which ended at " (crate::times::exact(task.over_at())) ". "
             a href={ (path("services", &task.service_name)) "/logs" } { "Show all logs" }
         }
     };

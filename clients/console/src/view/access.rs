@@ -37,7 +37,7 @@ fn hint(text: &str, line: &str) -> Markup {
 fn end(at: Timestamp, now: Timestamp) -> Markup {
     html! {
         @if at <= now { (parts::badge(Tone::Idle, "expired")) }
-        @else { time title=(client::time::shown(at.0)) { (tokens::ends(at.0, now)) } }
+        @else { (parts::ahead(at, now)) }
     }
 }
 

@@ -6,14 +6,10 @@ use model::audit::{AuditRecord, AuditedObject};
 use super::actions::quoted;
 use super::parts::{self, Tone};
 use crate::form::{FormFields, with_query};
+use crate::times;
 
-/// The filters with a text. Each has the name of its flag of `rswarm audit`, a label and an example.
-const FILTERS: [(&str, &str, &str); 4] = [
-    ("who", "Who", ""),
-    ("stack", "Stack", ""),
-    ("object", "Object", ""),
-    ("since", "Since", "24h, or a date"),
-];
+/// The filters with a text. Each has the name of its flag of `rswarm audit`.
+const FILTERS: [&str; 5] = ["who", "stack", "object", "since", "until"];
 /// Of more objects in a record, or changes of an object, only the first is visible without a click. A deploy may have hundreds.
 const UNFOLDED_MAX: usize = 3;
 
@@ -24,7 +20,7 @@ fn plain(text: &str) -> Markup {
 
 /// The path of the page with the filters of `query`, one of them changed, and without a position.
 fn path_with(query: &FormFields, name: &str, value: &str) -> String {
-    let names = FILTERS.iter().map(|(name, ..)| *name).chain(["refused"]);
+    let names = FILTERS.into_iter().chain(["refused"]);
     let kept = names
         .filter(|other| *other != name)
         .map(|other| (other, query.get(other)));
@@ -35,9 +31,10 @@ fn path_with(query: &FormFields, name: &str, value: &str) -> String {
 pub(crate) fn filters(query: &FormFields) -> Markup {
     html! {
         form.filters role="search" {
-            @for (name, label, example) in FILTERS {
-                label.field { (label) input type="search" name=(name) value=(query.get(name)) placeholder=(example) autocomplete="off"; }
+            @for (name, label) in [("who", "Who"), ("stack", "Stack"), ("object", "Object")] {
+                label.field { (label) input type="search" name=(name) value=(query.get(name)) autocomplete="off"; }
             }
+            (times::period_fields(query.get("since"), query.get("until"), "24h, 14:30"))
             label.check { input type="checkbox" name="refused" checked[!query.get("refused").is_empty()]; "Only refusals" }
             button { "Filter" }
         }
@@ -67,7 +64,7 @@ fn row(query: &FormFields, record: &AuditRecord) -> Markup {
     };
     let is_refused = !record.refusal.is_empty();
     html! { tr {
-        td { time title=(client::time::shown(record.at.0)) { (record.at.date().format("%Y-%m-%d %H:%M:%S")) } }
+        td { (times::exact(record.at)) }
         td {
             a href=(path_with(query, "who", &record.actor.name)) { (plain(&record.actor.name)) }
             .muted { @match record.actor.address { Some(address) => (address), None => "socket" } }
@@ -88,9 +85,8 @@ pub(crate) fn records(
     before: Option<u64>,
     warnings: &[String],
 ) -> Markup {
-    let given = FILTERS.iter().filter(|(name, ..)| !query.get(name).is_empty());
-    let mut flags =
-        String::from_iter(given.map(|(name, ..)| format!(" --{name} {}", quoted(query.get(name)))));
+    let given = FILTERS.iter().filter(|name| !query.get(name).is_empty());
+    let mut flags = String::from_iter(given.map(|name| format!(" --{name} {}", quoted(query.get(name)))));
     if !query.get("refused").is_empty() {
         flags.push_str(" --refused");
     }
@@ -99,7 +95,7 @@ pub(crate) fn records(
         @for warning in warnings { (parts::notice(Tone::Warn, parts::sentence(warning))) }
         section.card.audit {
             @if !records.is_empty() {
-                (parts::table(&["Time (UTC)", "Who", "Action", "Result", "Objects and changes"], rows))
+                (parts::table(&["Time", "Who", "Action", "Result", "Objects and changes"], rows))
             } @else if flags.is_empty() {
                 (parts::empty("No records yet", html! { p { "Changes, refusals, terminals and reads of logs in your stacks appear here." } }))
             } @else {

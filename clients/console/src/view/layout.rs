@@ -20,6 +20,7 @@ pub(crate) enum Section {
     Volumes,
     Resources,
     Deploy,
+    Timeline,
     Notifications,
     Access,
     Audit,
@@ -27,7 +28,7 @@ pub(crate) enum Section {
 
 /// Each section with its name, its path, the least role that has a use for it, and the outline of its icon.
 #[rustfmt::skip]
-const SECTIONS: [(Section, &str, &str, Role, &str); 12] = [
+const SECTIONS: [(Section, &str, &str, Role, &str); 13] = [
     (Section::Overview, "Overview", "/", Role::Read, "M2 2h5v5H2zM9 2h5v5H9zM2 9h5v5H2zM9 9h5v5H9z"),
     (Section::Stacks, "Stacks", "/stacks", Role::Read, "M8 2l6 3-6 3-6-3zM2 8l6 3 6-3M2 11l6 3 6-3"),
     (Section::Services, "Services", "/services", Role::Read, "M8 1.5l5.5 3v7L8 14.5l-5.5-3v-7zM2.5 4.5L8 7.5l5.5-3M8 7.5v7"),
@@ -37,6 +38,7 @@ const SECTIONS: [(Section, &str, &str, Role, &str); 12] = [
     (Section::Volumes, "Volumes", "/volumes", Role::Read, "M3 4c0-3 10-3 10 0S3 7 3 4v8c0 3 10 3 10 0V4M3 8c0 3 10 3 10 0"),
     (Section::Resources, "Resources", "/secrets", Role::Read, "M2 3h4l2 2h6v8H2z"),
     (Section::Deploy, "Deploy", "/deploy", Role::Deploy, "M8 11V2M4 6l4-4 4 4M2 11v3h12v-3"),
+    (Section::Timeline, "Timeline", "/timeline", Role::Read, "M8 2a6 6 0 100 12A6 6 0 008 2zM8 4.5V8l2.5 1.5"),
     (Section::Notifications, "Notifications", "/notifications", Role::Read, "M2.5 12L4 9.5V6a4 4 0 018 0v3.5l1.5 2.5zM6.5 14.5h3"),
     (Section::Access, "Access", "/access", Role::Read, "M3 7h10v7H3zM5 7V5a3 3 0 016 0v2"),
     (Section::Audit, "Audit", "/audit", Role::Operate, "M3 2h10v12H3zM6 5h4M6 8h4M6 11h2"),

@@ -1,10 +1,9 @@
 //! The pieces of which all pages are made.
 
-use client::time;
 use maud::{Html as Markup, ToHtml, html};
-use model::Timestamp;
 pub(crate) use model::units::counted;
-use model::units::rough_duration;
+
+pub(crate) use crate::times::{ago, ahead};
 
 /// Maximum length of a text from a user or a container in a table, in characters. A longer one would hide the page.
 const TEXT_MAX: usize = 400;
@@ -197,26 +196,7 @@ pub(crate) fn with_code(text: &str) -> Markup {
     }
 }
 
-/// How long it is until a time.
-pub(crate) fn ahead(at: Timestamp, now: Timestamp) -> Markup {
-    let text = match at.since(now).as_secs() {
-        0..60 => "within a minute".into(),
-        // The words round down, so a period that has just begun would lose a whole unit.
-        seconds => format!("in {}", rough_duration(seconds + seconds / 50).to_lowercase()),
-    };
-    html! { time title=(time::shown(at.0)) { (text) } }
-}
-
 /// Content that may have a password. Only a click shows it, because others may see the screen.
 pub(crate) fn folded(summary: &str, content: impl ToHtml) -> Markup {
     html! { details { summary.muted { (summary) } (content) } }
-}
-
-/// How long ago a time was. Seconds are not counted, so that the text stays right between two updates.
-pub(crate) fn ago(at: Timestamp, now: Timestamp) -> Markup {
-    let text = match now.since(at).as_secs() {
-        0..60 => "just now".into(),
-        seconds => format!("{} ago", rough_duration(seconds).to_lowercase()),
-    };
-    html! { @if at.0 != 0 { time title=(time::shown(at.0)) { (text) } } }
 }

@@ -110,7 +110,7 @@ pub(crate) fn crashes(
             header {
                 @if let Some(restarts) = restarts {
                     h2 { "Restarted " @if restarts.count == 1 { "once" } @else { (restarts.count) " times" } }
-                    span.muted { "since " (Timestamp(restarts.first_ms).date().format("%Y-%m-%d %H:%M UTC")) ", " (ago(Timestamp(restarts.first_ms), now)) }
+                    span.muted { "since " (crate::times::exact(Timestamp(restarts.first_ms))) ", " (ago(Timestamp(restarts.first_ms), now)) }
                 } @else { h2 { "Last failure" } }
                 a.end href={ (path("services", &last.service_name)) "/tasks?show=all" } { "Show the tasks" }
             }
