@@ -33,6 +33,8 @@ pub struct NodeFacts {
     pub deleted_folders: Vec<String>,
     /// Absent while the node has enough memory.
     pub memory_shortage: Option<MemoryShortage>,
+    /// The space on the disk with the volumes; absent: unknown.
+    pub volume_disk: Option<DiskSpace>,
 }
 
 impl NodeFacts {
@@ -65,6 +67,15 @@ impl NodeFacts {
         }
         self
     }
+}
+
+/// The space on a file system.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct DiskSpace {
+    /// Used space.
+    pub used: Bytes,
+    /// Space that programs without privileges can still use.
+    pub free: Bytes,
 }
 
 /// A file system that holds the data folder of a daemon, or a volume.

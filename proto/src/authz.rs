@@ -260,7 +260,7 @@ mod tests {
         names.sort_unstable();
         assert_eq!(
             names.join(" "),
-            "AwaitResult CompareStack DescribeVolumes DiskUse Events FindContainer Get GetInfo GetReboots InspectContainer InspectImage InspectProxy List ListClusterVolumes \
+            "AwaitResult CompareStack DescribeVolumes DiskUse Events FindContainer Get GetCapacity GetInfo GetReboots InspectContainer InspectImage InspectProxy List ListClusterVolumes \
              ListContainers ListHostNetworks ListImages ListProblems ListRoutes ListVolumes ServiceHistory ServiceWhy StackHistory Stats Top \
              UsageHistory VolumeHistory WaitContainer Watch"
         );

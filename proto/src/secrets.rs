@@ -384,6 +384,11 @@ classify! {
     types::AffectedObject { kind, name, stack, is_critical, remedy }
     control::RecentRestarts { service, count, first_ms, last_ms }
     control::UsageHistoryReply { step_ms, first_ms, points, deploys, canaries }
+    control::CapacityReply { nodes, unplaced, is_partial }
+    control::NodeCapacity { id, hostname, takes_tasks, nano_cpus, memory_bytes, disk_bytes, ends_quorum, loss, lacks }
+    control::Supply { present, reserved, used, free }
+    control::Lacks { listed, more }
+    control::Lack { service, kind, tasks, left, reason }
     control::DeployMark { at_ms, service, revision }
     control::CanaryFigures { canary, old }
     control::SideFigures { requests, errors, unanswered, median_micros, p95_micros }

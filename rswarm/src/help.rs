@@ -11,7 +11,7 @@ const HEADINGS: &[(&str, &str)] = &[
     ("Common", "up down status console compose service stack inspect"),
     (
         "Cluster",
-        "swarm node route network volume secret config follow notify events migrate",
+        "swarm node capacity route network volume secret config follow notify events migrate",
     ),
     ("Access", "context auth user token issuer grant policy audit"),
     (

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use model::Bytes;
 use model::assignment::AssignmentSet;
-use model::node_facts::{DiskFacts, MemoryShortage, NodeFacts};
+use model::node_facts::{DiskFacts, DiskSpace, MemoryShortage, NodeFacts};
 use model::object::Task;
 use model::spec::{Mount, Protocol};
 use parking_lot::Mutex;
@@ -73,13 +73,14 @@ impl FactFinder {
                     shares::of_host(&data_dir),
                 )
             };
-            if let Ok((disks, firewall, shares)) = blocking(look).await {
+            if let Ok(((disks, volume_disk), firewall, shares)) = blocking(look).await {
                 self.shares
                     .send_if_modified(|known| std::mem::replace(known, shares) != *known);
                 let mut newest = self.newest.lock();
                 let facts = newest.get_or_insert_default();
                 facts.address_problem = tasks.network.address_problem().unwrap_or_default();
                 (facts.disks, facts.firewall) = (disks, firewall.unwrap_or_default());
+                facts.volume_disk = volume_disk;
             }
             tokio::time::sleep((began.elapsed() * PAUSE).clamp(DISKS_EVERY, 2 * DISKS_EVERY)).await;
         }
@@ -137,8 +138,12 @@ impl FactFinder {
     }
 }
 
-/// Tells the volumes about their broken disks. Returns all disks that are not well.
-fn look_at_disks(tasks: &TaskContext, keeper: &VolumeKeeper, data_dir: &Path) -> Vec<DiskFacts> {
+/// Tells the volumes about their broken disks. Returns all disks that are not well, and the space on the disk that volumes share.
+fn look_at_disks(
+    tasks: &TaskContext,
+    keeper: &VolumeKeeper,
+    data_dir: &Path,
+) -> (Vec<DiskFacts>, Option<DiskSpace>) {
     let (host, mut disks, mut broken) = (HostDisks::read(), Vec::new(), Vec::new());
     for (folder, volume) in tasks.volumes.disk_folders(&host) {
         // An operator may mount a disk read-only on purpose.
@@ -154,6 +159,9 @@ fn look_at_disks(tasks: &TaskContext, keeper: &VolumeKeeper, data_dir: &Path) ->
         }));
         disks.push(DiskFacts { volume, ..disk });
     }
+    // A disk that does not answer has no figures.
+    let shared = (disks.iter()).find(|disk| disk.volume.is_empty() && (disk.used.0, disk.free.0) != (0, 0));
+    let space = shared.map(|&DiskFacts { used, free, .. }| DiskSpace { used, free });
     let (own, is_broken) = host.facts(data_dir).unzip();
     tasks.volumes.set_broken_disks(BrokenDisks {
         of_volumes: broken,
@@ -163,7 +171,7 @@ fn look_at_disks(tasks: &TaskContext, keeper: &VolumeKeeper, data_dir: &Path) ->
     disks.splice(..0, own);
     disks.retain(|disk| disk.severity().is_some());
     disks.sort_by_key(|disk| Reverse((disk.severity(), !disk.fault.is_empty())));
-    disks
+    (disks, space)
 }
 
 /// Whether the host has nearly run out of memory, and which of the `live` tasks has the largest part in that.

@@ -24,6 +24,7 @@ pub mod status;
 pub mod time;
 
 // Words that users read.
+pub mod capacity;
 pub mod volume_work;
 pub mod volumes;
 pub mod words;

@@ -1,6 +1,7 @@
 //! The pages that show the cluster. Each reads from the daemon, and leaves the HTML to `view`.
 
 mod belongings;
+mod capacity;
 mod crashes;
 mod drain;
 mod lists;
@@ -39,6 +40,7 @@ pub(crate) fn routes() -> Router {
         .route("/tasks/{id}", get(objects::task))
         .route("/nodes", get(lists::nodes))
         .route("/nodes/{id}", get(objects::node))
+        .route("/capacity", get(capacity::page))
         .route("/routes", get(lists::routes))
         .route("/volumes", get(lists::volumes))
         .route("/volumes/{name}", get(volume::overview))

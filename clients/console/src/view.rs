@@ -3,6 +3,7 @@
 pub(crate) mod access;
 pub(crate) mod actions;
 pub(crate) mod audit;
+pub(crate) mod capacity;
 pub(crate) mod chart;
 pub(crate) mod drain;
 pub(crate) mod health;

@@ -11,6 +11,7 @@ use manager_core::preview::{
     HOSTS_MAX, Preview, Risk, StackRequest, Survival, TaskEffects, change, check, effects, survive,
 };
 use manager_core::txn::{Action, Txn};
+use manager_core::volumes::replication::VolumeReports;
 use model::ids::IdSource;
 use model::object::{NodeState, Object, Task};
 use model::spec::{
@@ -429,7 +430,7 @@ fn the_check_index_changes_with_the_stack_and_the_files_only() {
 
 fn survival(sim: &Sim, label: &str) -> Survival {
     survive(
-        &sim.state,
+        (&sim.state, &VolumeReports::new(sim.now)),
         &Admitted::default(),
         ("shop", label),
         sim.now,
@@ -534,11 +535,13 @@ fn the_loss_of_a_host_names_each_service_that_would_lack_tasks() {
 }
 
 #[test]
-fn only_a_standby_that_takes_over_by_itself_saves_a_service() {
-    for (failover, is_late, want) in [
-        ("auto", false, ""),
-        ("auto", true, "db Data 1 n1"),
-        ("manual", false, "db Data 1 n1"),
+fn a_standby_that_could_not_take_over_saves_no_service() {
+    for (failover, want) in [
+        ("auto", "volume data is there, and no standby could take over"),
+        (
+            "manual",
+            "volume data is there, and its standby needs `rswarm volume promote`",
+        ),
     ] {
         let mut sim = Sim::new(3);
         deploy(
@@ -549,13 +552,13 @@ fn only_a_standby_that_takes_over_by_itself_saves_a_service() {
         let mut data = (**sim.state.volume("data").unwrap()).clone();
         data.upkeep.protection =
             model::spec::Protection::from_settings([("standby.failover", failover)]).unwrap();
-        (data.upkeep.standbys, data.upkeep.is_late) = (vec![NodeId(2)], is_late);
+        data.upkeep.standbys = vec![NodeId(2)];
         let actions = vec![Action::Put(Object::Volume(Arc::new(data)))];
         sim.commit(Txn {
             expect: Vec::new(),
             actions,
         });
-        assert_eq!(risks(&survival(&sim, "")), want, "{failover} {is_late}");
+        assert_eq!(survival(&sim, "").risks[0].reason, want);
     }
 }
 
@@ -572,7 +575,7 @@ fn hosts_with_the_same_label_are_lost_together() {
     );
     let refused = |stack, label| {
         survive(
-            &sim.state,
+            (&sim.state, &VolumeReports::new(sim.now)),
             &Admitted::default(),
             (stack, label),
             sim.now,
@@ -606,7 +609,7 @@ fn equal_hosts_are_simulated_once_and_the_rest_is_bounded() {
         deploy(&mut sim, &stack("shop", vec![spec]), 2);
         survive_within(
             work,
-            &sim.state,
+            (&sim.state, &VolumeReports::new(sim.now)),
             &Admitted::default(),
             ("shop", ""),
             sim.now,

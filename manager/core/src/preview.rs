@@ -3,6 +3,7 @@
 //! This module has no rules of its own. It applies an admitted request to a copy of the state, runs the planner on that
 //! copy, and compares the result with the original.
 
+pub mod capacity;
 mod check_index;
 pub mod effects;
 pub mod simulation;

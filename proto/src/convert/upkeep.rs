@@ -1,6 +1,6 @@
 //! Converts the copies of volumes and the work on them, with the duties and reports of nodes.
 
-use model::node_facts::{DiskFacts, HiddenFolder, MemoryShortage, NodeFacts};
+use model::node_facts::{DiskFacts, DiskSpace, HiddenFolder, MemoryShortage, NodeFacts};
 use model::object as m;
 use model::spec::{BackupSpec, Failover, KeepRules, Protection, StandbySpec};
 use model::volume_duty::{Contents, FolderState, VolumeDuty, VolumeReport, WorkProgress, WorkResult};
@@ -15,7 +15,8 @@ checked_messages! {
     };
     l: m::Leftover, w::Leftover { node, is_expired; until: until_ms };
     h: m::Handover, w::Handover { number, kind, target, phase, restore; began_at: began_at_ms, stopped_at: stopped_at_ms };
-    f: NodeFacts, d::NodeFacts { disks, address_problem, packet_loss, tracking_shortage, firewall, hidden_folders, memory_kills, closed_ports, deleted_folders, memory_shortage };
+    f: NodeFacts, d::NodeFacts { disks, address_problem, packet_loss, tracking_shortage, firewall, hidden_folders, memory_kills, closed_ports, deleted_folders, memory_shortage, volume_disk };
+    s: DiskSpace, d::DiskSpace { used, free };
     s: MemoryShortage, d::MemoryShortage { total, available, task, excess };
     b: m::WayBack, w::WayBack { number, node, services };
     o: m::VolumeOrder, w::VolumeOrder { number, kind, id, node, keeps_all };

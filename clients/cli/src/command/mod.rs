@@ -8,6 +8,7 @@ pub(crate) mod audit;
 mod auth;
 mod budget;
 pub(crate) mod build;
+mod capacity;
 pub(crate) mod check_flags;
 mod compose;
 mod console;
@@ -71,6 +72,8 @@ pub(crate) enum Command {
     Compose(Box<compose::ComposeArgs>),
     /// Show the problems of the cluster, each with its cause and the command that helps
     Status(status::Args),
+    /// Show what is free on each node, and what its loss would stop
+    Capacity(capacity::Args),
     /// Show the cluster in a browser
     Console(console::Args),
     /// Run a shell or another tool beside a task on any node
@@ -209,6 +212,7 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
         Command::Compose(a) => Box::pin(compose::run(client, *a)).await,
         Command::Status(a) => status::run(client, a).await,
         Command::Debug(a) => Box::pin(container::debug(client, a)).await,
+        Command::Capacity(a) => capacity::run(client, a).await,
         Command::PortForward(a) => Box::pin(port_forward::run(client, a)).await,
         Command::Console(a) => console::run(client, a).await,
         Command::Swarm(c) => swarm::run(client, c).await,

@@ -16,6 +16,7 @@ pub(crate) enum Section {
     Services,
     Tasks,
     Nodes,
+    Capacity,
     Routes,
     Volumes,
     Resources,
@@ -28,12 +29,13 @@ pub(crate) enum Section {
 
 /// Each section with its name, its path, the least role that has a use for it, and the outline of its icon.
 #[rustfmt::skip]
-const SECTIONS: [(Section, &str, &str, Role, &str); 13] = [
+const SECTIONS: [(Section, &str, &str, Role, &str); 14] = [
     (Section::Overview, "Overview", "/", Role::Read, "M2 2h5v5H2zM9 2h5v5H9zM2 9h5v5H2zM9 9h5v5H9z"),
     (Section::Stacks, "Stacks", "/stacks", Role::Read, "M8 2l6 3-6 3-6-3zM2 8l6 3 6-3M2 11l6 3 6-3"),
     (Section::Services, "Services", "/services", Role::Read, "M8 1.5l5.5 3v7L8 14.5l-5.5-3v-7zM2.5 4.5L8 7.5l5.5-3M8 7.5v7"),
     (Section::Tasks, "Tasks", "/tasks", Role::Read, "M2 4h1M6 4h8M2 8h1M6 8h8M2 12h1M6 12h8"),
     (Section::Nodes, "Nodes", "/nodes", Role::Read, "M2 2h12v5H2zM2 9h12v5H2zM4.5 4.5h1M4.5 11.5h1"),
+    (Section::Capacity, "Capacity", "/capacity", Role::Read, "M2 12a6 6 0 1112 0zM8 12l3-5"),
     (Section::Routes, "Routes", "/routes", Role::Read, "M2 8h4l3-4h5M6 8l3 4h5M12 2l2 2-2 2M12 10l2 2-2 2"),
     (Section::Volumes, "Volumes", "/volumes", Role::Read, "M3 4c0-3 10-3 10 0S3 7 3 4v8c0 3 10 3 10 0V4M3 8c0 3 10 3 10 0"),
     (Section::Resources, "Resources", "/secrets", Role::Read, "M2 3h4l2 2h6v8H2z"),

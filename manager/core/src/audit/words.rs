@@ -99,6 +99,7 @@ const COMMANDS: &[(&str, &str)] = &[
     ("InspectProxy", "route check"),
     ("ListPolicies", "policy ls"),
     ("ListProblems", "status"),
+    ("GetCapacity", "capacity"),
     ("UsageHistory", "console"),
     ("ListLoginProviders", LOGIN),
     ("BeginLogin", LOGIN),

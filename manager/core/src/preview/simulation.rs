@@ -3,23 +3,27 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use model::ids::IdSource;
-use model::object::{Key, NodeState, Object, Service, Task, TaskStatus};
+use model::object::{Key, NodeState, NodeStatus, Object, Service, Task, TaskStatus};
 use model::spec::ServiceMode;
 use model::task_state::{DesiredState, TaskState};
-use model::{ServiceId, TaskId, Timestamp};
+use model::{NodeId, ServiceId, TaskId, Timestamp};
 
-use crate::nodes::node_health::UnregisteredNodes;
+use crate::nodes::node_health::{UnregisteredNodes, down_after, heartbeat_for};
 use crate::plan::{Dirty, plan};
 use crate::state::State;
 use crate::state::migrations::is_awaited;
 use crate::txn::{Action, Entry, Txn};
+use crate::volumes::replication::{self, VolumeReports};
 
 /// Maximum work for one preview, counted in tasks that the planner looks at. This is a few seconds.
 pub const WORK_MAX: usize = 1_000_000;
 /// The work of a plan that looks at no task.
 const PLAN_WORK: usize = 10;
+/// The work for a service beside that for its tasks, mostly the search for a node.
+const SERVICE_WORK: usize = 20;
 /// Maximum product of the tasks and the groups of all rollouts. The planner looks at each task several times for each
 /// group, so larger rollouts are simulated in fewer and larger groups.
 const ROLLOUT_WORK: usize = 20_000;
@@ -37,6 +41,12 @@ pub struct Simulation {
     changed: BTreeSet<ServiceId>,
     /// Tasks whose agents may have something to do.
     busy: BTreeSet<TaskId>,
+    /// Like `followed`, but only since [`Self::prepare_losses`].
+    touched: BTreeSet<ServiceId>,
+    /// The copies to which volumes can fail over; absent: no volume fails over.
+    copies: Option<Arc<VolumeReports>>,
+    /// The time for which the lost nodes have been silent.
+    silent: Duration,
 }
 
 impl Simulation {
@@ -50,6 +60,9 @@ impl Simulation {
             followed: BTreeSet::new(),
             changed: BTreeSet::new(),
             busy: BTreeSet::new(),
+            touched: BTreeSet::new(),
+            copies: None,
+            silent: Duration::ZERO,
         }
     }
 
@@ -66,10 +79,53 @@ impl Simulation {
         self.followed.iter().copied()
     }
 
+    /// The services that have changed since [`Self::prepare_losses`], or whose tasks have.
+    pub(super) fn touched(&self) -> impl Iterator<Item = ServiceId> {
+        self.touched.iter().copied()
+    }
+
+    /// Lets volumes fail over from now on, to the copies that the nodes had reported at the time `at`.
+    pub(super) fn prepare_losses(&mut self, reports: &VolumeReports, at: Timestamp) {
+        self.copies = Some(Arc::new(reports.frozen(&self.state, at)));
+        self.touched.clear();
+    }
+
+    /// The times of silence after which the leader gives up tasks of these nodes. There is at least one.
+    pub(super) fn silences(&self, lost: &BTreeSet<NodeId>) -> BTreeSet<Duration> {
+        let period = self.state.cluster().map(|cluster| cluster.heartbeat);
+        let down = down_after(heartbeat_for(period.unwrap_or_default(), self.state.node_count()));
+        let tasks = lost.iter().flat_map(|node| self.state.tasks_of_node(*node));
+        let unfinished = tasks.filter(|task| !task.status.state.is_terminal());
+        let waits = unfinished.map(|task| task.spec.on_disconnect.replace_after().max(down));
+        waits.chain([down]).collect()
+    }
+
+    /// Records that these nodes are down, and have been silent for this time.
+    pub(super) fn silence(&mut self, lost: &BTreeSet<NodeId>, silent: Duration) {
+        self.now = self.now + silent.saturating_sub(self.silent);
+        self.silent = silent;
+        let down = |node: &NodeId| Action::NodeSeen {
+            node: *node,
+            description: None,
+            status: NodeStatus {
+                state: NodeState::Down,
+                silent,
+                ..NodeStatus::default()
+            },
+        };
+        self.act(lost.iter().map(down).collect());
+    }
+
+    /// Why a volume with an automatic failover stays on its lost home.
+    pub(super) fn why_no_failover(&self, volume: &str) -> Option<String> {
+        replication::why_no_failover(&self.state, self.copies.as_ref()?, volume, self.now)
+    }
+
     /// Lets the planner and the agents continue what a service has begun.
     pub(super) fn follow(&mut self, id: ServiceId) {
         self.dirty.add_service(id);
         self.changed.insert(id);
+        self.touched.insert(id);
         if self.followed.insert(id) {
             self.busy
                 .extend(self.state.tasks_of_service(id).map(|task| task.id));
@@ -143,6 +199,16 @@ impl Simulation {
 
     /// Plans until nothing changes any more, and subtracts the work from `budget`. Returns false if that was too small.
     pub fn run(&mut self, budget: &mut usize, ids: &mut dyn IdSource) -> bool {
+        self.run_until(budget, ids, &|_| false)
+    }
+
+    /// As [`Self::run`], but also ends after a complete plan whose result `is_enough`.
+    pub(super) fn run_until(
+        &mut self,
+        budget: &mut usize,
+        ids: &mut dyn IdSource,
+        is_enough: &dyn Fn(&Self) -> bool,
+    ) -> bool {
         while !self.dirty.is_empty() || self.skip_to_next_timer() {
             let Some(left) = budget.checked_sub(self.work_of_next_plan()) else {
                 *budget = 0;
@@ -155,10 +221,17 @@ impl Simulation {
             let ends = |id: &ServiceId| self.state.service(*id).is_some_and(|s| s.spec.schedule.is_none());
             self.timers
                 .extend(next.wake.into_iter().filter(|(id, _)| ends(id)));
+            let is_complete = next.rest.is_empty();
             self.dirty = next.rest;
             self.apply(next.txn);
+            if let Some(copies) = &self.copies {
+                self.apply(replication::plan_failovers(&self.state, copies, self.now));
+            }
             // The planner orders the tasks of a slot by the times of their creation.
             self.now = Timestamp(self.now.0 + 1);
+            if is_complete && is_enough(self) {
+                break;
+            }
             let busy = std::mem::take(&mut self.busy);
             let reports = busy
                 .into_iter()
@@ -170,7 +243,9 @@ impl Simulation {
 
     fn work_of_next_plan(&mut self) -> usize {
         let services = std::mem::take(&mut self.changed).into_iter();
-        let tasks: usize = services.map(|id| self.state.tasks_of_service(id).count()).sum();
+        let tasks: usize = services
+            .map(|id| SERVICE_WORK + self.state.tasks_of_service(id).count())
+            .sum();
         // The planner explains for all nodes why tasks have none.
         let nodes = self
             .state

@@ -1,13 +1,12 @@
-//! Finds the services of a stack that would lack tasks after the loss of any one host, or of any one group of hosts.
+//! Finds the services that would lack tasks after the loss of any one host, or of any one group of hosts.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
 
 use model::ids::IdSource;
-use model::object::{NodeState, NodeStatus, Service, Task, Upkeep};
-use model::spec::{ImageRef, Reservations};
+use model::object::{NodeState, Service, Task};
+use model::spec::{ImageRef, OnDisconnect, Reservations};
 use model::task_state::DesiredState;
 use model::{NodeId, ServiceId, Timestamp};
 
@@ -18,7 +17,7 @@ use crate::nodes::members;
 use crate::orchestrate::{dependencies, holds_slot};
 use crate::schedule::{explain, filter, spread};
 use crate::state::{NodeClass, State};
-use crate::txn::Action;
+use crate::volumes::replication::VolumeReports;
 
 /// Maximum number of risks that are listed for one service. Each slot with a volume of its own has another one.
 pub const RISKS_MAX: usize = 10;
@@ -68,6 +67,38 @@ pub enum RiskKind {
     Room,
     /// The tasks would wait for another service.
     Dependency,
+    /// The managers would have no quorum. [`Survival`] lists such losses apart.
+    Quorum,
+}
+
+/// The tasks that one service would lack after one loss.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Lack {
+    /// Name of the service.
+    pub service: String,
+    /// The cause, as a value.
+    pub kind: RiskKind,
+    /// The cause, in words that each user of the service may read.
+    pub reason: String,
+    /// Why the automatic failover of its volume would not happen. This text may name tasks and services of other stacks.
+    pub no_failover: Option<String>,
+    /// The number of missing tasks.
+    pub tasks: usize,
+    /// The number of tasks that would still run.
+    pub left: usize,
+}
+
+impl Lack {
+    fn new(service: &Service, (kind, reason): (RiskKind, String), tasks: usize, left: usize) -> Self {
+        Self {
+            service: service.spec.name.clone(),
+            kind,
+            reason,
+            no_failover: None,
+            tasks,
+            left,
+        }
+    }
 }
 
 /// Nodes that are lost together.
@@ -75,9 +106,6 @@ struct Loss {
     name: String,
     nodes: BTreeSet<NodeId>,
 }
-
-/// The services of the stack, each with its numbers of running tasks and of tasks without a node.
-type Stack = Vec<(Arc<Service>, (usize, usize))>;
 
 /// The losses with the same result, and the highest number of missing tasks, by service, kind and reason.
 type Findings = BTreeMap<(String, RiskKind, String), (BTreeSet<String>, usize)>;
@@ -88,19 +116,19 @@ type Findings = BTreeMap<(String, RiskKind, String), (BTreeSet<String>, usize)>;
 /// # Errors
 /// [`Refusal`] if the stack has no services, or if no node has the label.
 pub fn survive(
-    state: &State,
+    cluster: (&State, &VolumeReports),
     admitted: &Admitted,
     (namespace, label): (&str, &str),
     now: Timestamp,
     ids: &mut dyn IdSource,
 ) -> Result<Survival, Refusal> {
-    survive_within(WORK_MAX, state, admitted, (namespace, label), now, ids)
+    survive_within(WORK_MAX, cluster, admitted, (namespace, label), now, ids)
 }
 
 /// Checks the losses of nodes with at most `budget` units of work.
 pub fn survive_within(
     mut budget: usize,
-    state: &State,
+    (state, reports): (&State, &VolumeReports),
     admitted: &Admitted,
     (namespace, label): (&str, &str),
     now: Timestamp,
@@ -114,41 +142,30 @@ pub fn survive_within(
         let message = format!("stack {namespace} has no services: `rswarm stack ls` shows the stacks");
         return Err(Refusal::new(RefusalKind::NotFound, message));
     }
-    services.iter().for_each(|service| whole.follow(service.id));
-    whole.widen_rollouts();
-    let is_settled = settle(&mut whole, &services, &mut budget, ids);
+    let trial = LossTrial::new(whole, &services, reports, &mut budget, ids);
     let mut findings = Findings::new();
-    for service in &services {
-        for (reason, tasks) in effects::unplaced(state, whole.state(), service.id) {
-            let key = (service.spec.name.clone(), RiskKind::Already, reason);
-            findings.insert(key, (BTreeSet::new(), tasks));
-        }
+    for lack in trial.unplaced(state) {
+        findings.insert(
+            (lack.service, lack.kind, lack.reason),
+            (BTreeSet::new(), lack.tasks),
+        );
     }
-    let stack: Stack = (services.iter())
-        .map(|service| (service.clone(), count(whole.state(), service.id)))
-        .collect();
     let mut unchecked = 0;
-    for equal in that_matter(whole.state(), &services, &losses) {
-        let mut after = whole.clone();
-        if budget > 0 {
-            after.act(equal[0].nodes.iter().map(|node| down(*node)).collect());
-        }
-        if budget == 0 || !settle(&mut after, &services, &mut budget, ids) {
+    for equal in that_matter(trial.whole.state(), &services, &losses) {
+        let Some(lacks) = trial.lose(&equal[0].nodes, &mut budget, ids) else {
             unchecked += equal.len();
             continue;
-        }
-        for (service, was) in &stack {
-            if let Some((kind, reason, tasks)) = risk(after.state(), service, *was, &equal[0].nodes) {
-                let (lost, most) = findings
-                    .entry((service.spec.name.clone(), kind, reason))
-                    .or_default();
-                lost.extend(equal.iter().map(|loss| loss.name.clone()));
-                *most = tasks.max(*most);
-            }
+        };
+        for lack in lacks {
+            let (lost, most) = findings
+                .entry((lack.service, lack.kind, lack.reason))
+                .or_default();
+            lost.extend(equal.iter().map(|loss| loss.name.clone()));
+            *most = lack.tasks.max(*most);
         }
     }
     let (all, risks) = (findings.len(), risks(findings));
-    let ends_quorum = losses.iter().filter(|loss| ends_quorum(state, loss));
+    let ends_quorum = losses.iter().filter(|loss| ends_quorum(state, &loss.nodes));
     Ok(Survival {
         more_risks: all - risks.len(),
         risks,
@@ -157,7 +174,7 @@ pub fn survive_within(
             .map(|loss| loss.name.clone())
             .collect(),
         losses: losses.len(),
-        unchecked: if is_settled { unchecked } else { losses.len() },
+        unchecked: if trial.is_settled { unchecked } else { losses.len() },
     })
 }
 
@@ -176,27 +193,24 @@ impl Survival {
     ) -> Result<Self, Refusal> {
         let losses = losses(state, label)?;
         for service in services_of(state, namespace) {
-            let (name, (tasks, _)) = (&service.spec.name, count(state, service.id));
+            let name = &service.spec.name;
             let stays =
                 (admitted.changes.iter()).all(|c| c.name != *name || c.verdict == StackVerdict::Unchanged);
-            for image in service.spec.task.images() {
+            for (nodes, lack) in rare_images(state, service, &holders) {
                 if stays
-                    && (tasks > 0 || service.spec.schedule.is_some())
-                    && let Some(nodes) = holders(image)
                     && let Some(loss) = losses.iter().find(|loss| nodes.is_subset(&loss.nodes))
                     && !self
                         .risks
                         .iter()
                         .any(|r| r.service == *name && r.lost.contains(&loss.name))
                 {
-                    let image = ImageRef::shown(image);
                     self.risks.push(Risk {
-                        service: name.clone(),
-                        kind: RiskKind::Bound,
-                        reason: format!("no other host and no registry has the image {image}"),
+                        service: lack.service,
+                        kind: lack.kind,
+                        reason: lack.reason,
                         lost: vec![loss.name.clone()],
                         more_lost: 0,
-                        tasks: tasks.max(1),
+                        tasks: lack.tasks,
                     });
                 }
             }
@@ -204,6 +218,29 @@ impl Survival {
         self.risks.sort_by(|a, b| a.service.cmp(&b.service));
         Ok(self)
     }
+}
+
+/// For each image of a service that no registry has: the nodes with it, and the result of losing all of them.
+pub(super) fn rare_images(
+    state: &State,
+    service: &Service,
+    holders: &dyn Fn(&str) -> Option<BTreeSet<NodeId>>,
+) -> Vec<(BTreeSet<NodeId>, Lack)> {
+    let (tasks, _) = count(state, service.id);
+    let mut rare = Vec::new();
+    for image in service.spec.task.images() {
+        if (tasks > 0 || service.spec.schedule.is_some())
+            && let Some(nodes) = holders(image)
+        {
+            let image = ImageRef::shown(image);
+            let reason = format!("no other host and no registry has the image {image}");
+            rare.push((
+                nodes,
+                Lack::new(service, (RiskKind::Bound, reason), tasks.max(1), 0),
+            ));
+        }
+    }
+    rare
 }
 
 /// All possible losses, ordered by name. A node without the label is lost alone.
@@ -226,34 +263,109 @@ fn losses(state: &State, label: &str) -> Result<Vec<Loss>, Refusal> {
         .collect())
 }
 
-/// The report of a node that has been silent for longer than any task waits for it.
-fn down(node: NodeId) -> Action {
-    Action::NodeSeen {
-        node,
-        description: None,
-        status: NodeStatus {
-            state: NodeState::Down,
-            silent: Duration::MAX,
-            ..NodeStatus::default()
-        },
+/// A simulated cluster that has come to rest, and whose copies lose nodes.
+pub(super) struct LossTrial {
+    whole: Simulation,
+    /// Whether the cluster came to rest within the limit of work.
+    is_settled: bool,
+    /// The services in question, each with its numbers of running tasks and of tasks without a node.
+    services: BTreeMap<ServiceId, (Arc<Service>, (usize, usize))>,
+    /// The names of those with a schedule.
+    scheduled: Vec<String>,
+}
+
+impl LossTrial {
+    /// Lets the rollouts of `services` end, and subtracts the work from `budget`.
+    pub(super) fn new(
+        mut whole: Simulation,
+        services: &[Arc<Service>],
+        reports: &VolumeReports,
+        budget: &mut usize,
+        ids: &mut dyn IdSource,
+    ) -> Self {
+        let began = whole.now();
+        services.iter().for_each(|service| whole.follow(service.id));
+        whole.widen_rollouts();
+        let jobs = services.iter().filter(|service| service.spec.schedule.is_some());
+        let scheduled = Vec::from_iter(jobs.map(|job| job.spec.name.clone()));
+        let is_settled = settle(&mut whole, &scheduled, budget, ids, &|_| false);
+        whole.prepare_losses(reports, began);
+        let counted =
+            |service: &Arc<Service>| (service.id, (service.clone(), count(whole.state(), service.id)));
+        Self {
+            services: services.iter().map(counted).collect(),
+            whole,
+            is_settled,
+            scheduled,
+        }
+    }
+
+    /// The tasks that have no node even without a loss. `before` is the state with which the simulation began.
+    pub(super) fn unplaced(&self, before: &State) -> Vec<Lack> {
+        let of_service = |(service, (run, _)): &(Arc<Service>, (usize, usize))| {
+            let reasons = effects::unplaced(before, self.whole.state(), service.id).into_iter();
+            Vec::from_iter(
+                reasons.map(|(why, tasks)| Lack::new(service, (RiskKind::Already, why), tasks, *run)),
+            )
+        };
+        self.services.values().flat_map(of_service).collect()
+    }
+
+    /// The services that would lack tasks without the nodes `lost`; `None` if the rest of `budget` is too small to tell.
+    pub(super) fn lose(
+        &self,
+        lost: &BTreeSet<NodeId>,
+        budget: &mut usize,
+        ids: &mut dyn IdSource,
+    ) -> Option<Vec<Lack>> {
+        if *budget == 0 {
+            return None;
+        }
+        let mut after = self.whole.clone();
+        // The tasks that are given up first get the room.
+        let mut silences = after.silences(lost).into_iter().peekable();
+        let waited = after.state().unplaced().count();
+        // If each task has a successor with a node, the rest of the simulation would only start them, which is most of its work.
+        let is_whole = |cluster: &Simulation| {
+            let mut changed = cluster.touched().filter_map(|id| self.services.get(&id));
+            cluster.state().unplaced().count() <= waited
+                && changed.all(|(service, was)| missing(cluster.state(), service, *was).0 == 0)
+        };
+        while let Some(silent) = silences.next() {
+            after.silence(lost, silent);
+            let has_ended = match silences.peek() {
+                Some(_) => after.run(budget, ids),
+                None => settle(&mut after, &self.scheduled, budget, ids, &is_whole),
+            };
+            if !has_ended {
+                return None;
+            }
+        }
+        let changed = after.touched().filter_map(|id| self.services.get(&id));
+        Some(
+            changed
+                .filter_map(|(service, was)| risk(&after, service, *was, lost))
+                .collect(),
+        )
     }
 }
 
 /// Runs a simulation to its end, and then each job with a schedule once, because it needs a node only when it is due.
 fn settle(
     cluster: &mut Simulation,
-    services: &[Arc<Service>],
+    scheduled: &[String],
     budget: &mut usize,
     ids: &mut dyn IdSource,
+    is_enough: &dyn Fn(&Simulation) -> bool,
 ) -> bool {
-    let is_settled = cluster.run(budget, ids);
-    for job in services.iter().filter(|service| service.spec.schedule.is_some()) {
+    let is_settled = cluster.run_until(budget, ids, is_enough);
+    for job in scheduled {
         // A refusal means that a run is active, which serves as well, or that the job has no replicas.
-        if let Ok(run) = admit::run_job(cluster.state(), &job.spec.name, cluster.now()) {
+        if let Ok(run) = admit::run_job(cluster.state(), job, cluster.now()) {
             cluster.apply(run.txn);
         }
     }
-    is_settled && cluster.run(budget, ids)
+    is_settled && (scheduled.is_empty() || cluster.run_until(budget, ids, is_enough))
 }
 
 /// What decides the result of a loss.
@@ -311,26 +423,36 @@ fn that_matter<'a>(state: &State, services: &[Arc<Service>], losses: &'a [Loss])
 
 /// The numbers of a service's tasks that run, and of those without a node.
 fn count(state: &State, id: ServiceId) -> (usize, usize) {
-    let live = || state.tasks_of_service(id).filter(|task| task.fills_slot());
-    let runs = |task: &&Arc<Task>| task.node.is_some() && task.desired == DesiredState::Running;
-    (
-        live().filter(runs).count(),
-        live().filter(|task| task.node.is_none()).count(),
-    )
+    let (mut run, mut wait) = (0, 0);
+    for task in state.tasks_of_service(id).filter(|task| task.fills_slot()) {
+        run += usize::from(runs(task));
+        wait += usize::from(task.node.is_none());
+    }
+    (run, wait)
 }
 
-/// Why a service lacks tasks after a loss, and how many; `None` if it has as many as before.
-fn risk(
-    after: &State,
-    service: &Service,
-    (ran, waited): (usize, usize),
-    lost: &BTreeSet<NodeId>,
-) -> Option<(RiskKind, String, usize)> {
+fn runs(task: &Task) -> bool {
+    task.fills_slot() && task.node.is_some() && task.desired == DesiredState::Running
+}
+
+/// The number of tasks that a service has lost, and of those that still run.
+fn missing(after: &State, service: &Service, (ran, waited): (usize, usize)) -> (usize, usize) {
     let (run, wait) = count(after, service.id);
     // A global service is meant to have no task on a lost host, as long as it has one elsewhere.
     let is_covered = service.spec.mode.is_global() && run > 0;
     let stopped = if is_covered { 0 } else { ran.saturating_sub(run) };
-    let missing = stopped.max(wait.saturating_sub(waited));
+    (stopped.max(wait.saturating_sub(waited)), run)
+}
+
+/// Why a service lacks tasks after a loss, and how many; `None` if it has as many as before.
+fn risk(
+    cluster: &Simulation,
+    service: &Service,
+    was: (usize, usize),
+    lost: &BTreeSet<NodeId>,
+) -> Option<Lack> {
+    let after = cluster.state();
+    let (missing, left) = missing(after, service, was);
     if missing == 0 {
         return None;
     }
@@ -348,14 +470,16 @@ fn risk(
     let is_held = after
         .tasks_of_service(service.id)
         .any(|task| task.node.is_some_and(|node| lost.contains(&node)) && holds_slot(after, task));
-    let (kind, reason) = if let Some((_, volume)) = home.filter(|(home, _)| lost.contains(home)) {
-        let upkeep = after.volume(&volume).map(|known| &known.upkeep);
-        let has_standby = |upkeep: &&Upkeep| upkeep.standbys.iter().any(|node| !lost.contains(node));
-        let way_out = match upkeep.filter(has_standby) {
-            // The simulation has no reports about copies, so it makes no failover.
-            Some(upkeep) if upkeep.protection.fails_over() && !upkeep.is_late => return None,
-            Some(_) => ", and its standby needs `rswarm volume promote`",
-            None => "",
+    let mut no_failover = None;
+    let cause = if let Some((_, volume)) = home.filter(|(home, _)| lost.contains(home)) {
+        no_failover = cluster.why_no_failover(&volume);
+        let standbys = after
+            .volume(&volume)
+            .map_or(&[][..], |known| &known.upkeep.standbys);
+        let way_out = match (standbys.iter().any(|node| !lost.contains(node)), &no_failover) {
+            (_, Some(_)) => ", and no standby could take over",
+            (true, None) => ", and its standby needs `rswarm volume promote`",
+            (false, None) => "",
         };
         (RiskKind::Data, format!("volume {volume} is there{way_out}"))
     } else if is_bound {
@@ -372,7 +496,39 @@ fn risk(
     } else {
         (RiskKind::Room, "no other host takes its tasks".into())
     };
-    Some((kind, reason, missing))
+    Some(Lack {
+        no_failover,
+        ..Lack::new(service, cause, missing, left)
+    })
+}
+
+/// The services that would lack tasks if the managers lost their quorum with the nodes `lost`. Nothing is planned then, so this
+/// needs no simulation.
+pub(super) fn without_quorum(state: &State, lost: &BTreeSet<NodeId>) -> Vec<Lack> {
+    let of_service = |service: &Arc<Service>| {
+        let (mut there, mut leased, mut left) = (0, 0, 0);
+        for task in state.tasks_of_service(service.id).filter(|task| runs(task)) {
+            if task.node.is_some_and(|node| lost.contains(&node)) {
+                there += 1;
+            } else if task.spec.on_disconnect == OnDisconnect::Keep {
+                left += 1;
+            } else {
+                leased += 1;
+            }
+        }
+        let reason = match leased {
+            0 if there == 0 || (service.spec.mode.is_global() && left > 0) => return None,
+            0 => "no manager would replace the tasks of that host",
+            _ => "on_disconnect.stop_after stops its tasks on all hosts",
+        };
+        Some(Lack::new(
+            service,
+            (RiskKind::Quorum, reason.into()),
+            there + leased,
+            left,
+        ))
+    };
+    state.services().filter_map(of_service).collect()
 }
 
 /// Why only the lost hosts suit a service.
@@ -403,8 +559,9 @@ fn risks(findings: Findings) -> Vec<Risk> {
     risks.collect()
 }
 
-fn ends_quorum(state: &State, loss: &Loss) -> bool {
-    let left =
-        (state.managers()).filter(|m| m.status.state != NodeState::Down && !loss.nodes.contains(&m.id));
-    left.count() < members::quorum(state.managers().count())
+/// Whether the nodes `lost` have a manager that the quorum needs. A manager whose daemon is silent has no vote.
+pub(super) fn ends_quorum(state: &State, lost: &BTreeSet<NodeId>) -> bool {
+    let voters = || state.managers().filter(|manager| !manager.status.is_silent());
+    let left = voters().filter(|manager| !lost.contains(&manager.id)).count();
+    left < voters().count() && left < members::quorum(state.managers().count())
 }

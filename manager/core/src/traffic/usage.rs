@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use model::object::NodeState;
 use model::task_state::TaskState;
-use model::{NodeId, ServiceId, TaskId, Timestamp};
+use model::{Bytes, NanoCpus, NodeId, ServiceId, TaskId, Timestamp};
 
 use crate::state::State;
 use crate::traffic::TrafficReport;
@@ -316,6 +316,16 @@ impl PresentUse {
         };
         let hit = hit.take(crate::traffic::autoscale::REPORT_MAX);
         self.limits.insert(node, hit.filter_map(of_service).collect());
+    }
+
+    /// The CPU and memory that the tasks of each node used at its last report.
+    #[expect(clippy::cast_possible_truncation, reason = "the sums are far below 2^64")]
+    pub fn of_nodes(&self) -> BTreeMap<NodeId, (NanoCpus, Bytes)> {
+        let of_node = |(node, tasks): (&NodeId, &Vec<(SeriesId, [f64; 2])>)| {
+            let [cpus, memory] = [0, 1].map(|part| tasks.iter().map(|(_, used)| used[part]).sum::<f64>());
+            (*node, (NanoCpus((cpus * 1e9) as u64), Bytes(memory as u64)))
+        };
+        self.tasks.iter().map(of_node).collect()
     }
 
     /// Adds the requests that the proxy of a node received.

@@ -113,6 +113,48 @@ pub fn plan(state: &State, reports: &mut VolumeReports, now: Timestamp) -> Repli
     }
 }
 
+/// Plans only the failovers from homes that are down. A simulation uses this, because its nodes report nothing about other work.
+pub(crate) fn plan_failovers(state: &State, reports: &VolumeReports, now: Timestamp) -> Txn {
+    let is_lost = |volume: &Volume| {
+        let home = volume.home.and_then(|home| state.node(home));
+        volume.upkeep.protection.fails_over() && home.is_some_and(|home| home.status.is_away())
+    };
+    let lost = BTreeSet::from_iter(
+        state
+            .volumes_with_replication()
+            .filter(|v| is_lost(v))
+            .map(|v| v.id),
+    );
+    if lost.is_empty() {
+        return Txn::default();
+    }
+    let (users, mut scratch) = (Users::of(state), Scratch::new(state));
+    for id in lost {
+        let Some(volume) = scratch.volume_by_id(id).filter(|volume| is_lost(volume)) else {
+            continue;
+        };
+        let mut group = Group::around(&scratch, reports, &users, volume, now);
+        group.fail_over();
+        if group.is_changed() {
+            group.into_decision().store(&mut scratch);
+        }
+    }
+    scratch.into_txn()
+}
+
+/// Why the volume `name` does not fail over now; `None` if it does, if its home is not lost, or if its failover is manual.
+pub(crate) fn why_no_failover(
+    state: &State,
+    reports: &VolumeReports,
+    name: &str,
+    now: Timestamp,
+) -> Option<String> {
+    state
+        .volume(name)
+        .filter(|volume| volume.upkeep.protection.fails_over())?;
+    Group::of(state, reports, name, now).ok()?.failover()?.err()
+}
+
 /// Takes the first step that changes a group. Returns whether there was one.
 fn step<'a>(group: &mut Group<'a>) -> bool {
     // Steps that need reports about the present version come before those that change it without haste.

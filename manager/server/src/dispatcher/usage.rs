@@ -1,12 +1,13 @@
 //! Keeps the past use of services and nodes. The leader sums the reports of the nodes, and the other managers copy its sums.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use manager_core::traffic::TrafficReport;
 use manager_core::traffic::autoscale::TaskUsage;
 use manager_core::traffic::usage::{LimitEffects, PastUse, PresentUse, SeriesId, StepUse, UsageSpan};
-use model::{NodeId, TaskId};
+use model::{Bytes, NanoCpus, NodeId, TaskId};
 use parking_lot::Mutex;
 use proto::control::CopyUsageRequest;
 use proto::control::usage_client::UsageClient;
@@ -41,6 +42,11 @@ impl UsageHistory {
     /// The steps that have ended.
     pub(crate) fn past(&self) -> Arc<PastUse> {
         self.past.lock().clone()
+    }
+
+    /// The CPU and memory that the tasks of each node used at its last report to this leader.
+    pub(crate) fn of_nodes(&self) -> BTreeMap<NodeId, (NanoCpus, Bytes)> {
+        self.present.lock().of_nodes()
     }
 
     /// Stores the report of `node` about the CPU and memory use of its tasks.

@@ -20,6 +20,7 @@ mod volumes;
 // The user behind a call, and the way of changes into the log.
 pub(crate) mod writes;
 
+mod capacity;
 mod join_address;
 mod join_rate_limit;
 mod registries;

@@ -1,4 +1,4 @@
-//! The calls about the past use of services and nodes.
+//! The calls about the use of services and nodes.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -12,8 +12,8 @@ use model::access::{Rights, Role};
 use model::object::{Key, Object, Service};
 use proto::control::usage_server::Usage;
 use proto::control::{
-    CanaryFigures, CopyUsageReply, CopyUsageRequest, DeployMark, SideFigures, UsageFrame, UsageHistoryReply,
-    UsageHistoryRequest, UsagePoint,
+    CanaryFigures, CapacityReply, CapacityRequest, CopyUsageReply, CopyUsageRequest, DeployMark, SideFigures,
+    UsageFrame, UsageHistoryReply, UsageHistoryRequest, UsagePoint,
 };
 use proto::types;
 use tonic::{Request, Response, Status};
@@ -86,6 +86,13 @@ impl Usage for UsageRpc {
                 old: Some(side_figures(&old)),
             }),
         }))
+    }
+
+    async fn get_capacity(&self, request: Request<CapacityRequest>) -> RpcResult<CapacityReply> {
+        let origin = RequestOrigin::of(&request);
+        Ok(Response::new(
+            super::capacity::answer(&self.manager, origin).await?,
+        ))
     }
 
     async fn copy_usage(&self, request: Request<CopyUsageRequest>) -> RpcResult<CopyUsageReply> {

@@ -95,6 +95,7 @@ fn reads(aim: &Aim) -> Vec<Row> {
         row("GetReboots", Any(Read), (), ""),
         row("ListProblems", Any(Read), (), ""),
         row("ListProblems", In(Read), m!(c::ListProblemsRequest { stack: stack }), ""),
+        row("GetCapacity", Any(Read), (), ""),
         row("UsageHistory", In(Read), m!(c::UsageHistoryRequest { kind: Kind::Service, reference: name("web") }), ""),
         row("ListAudit", Any(Operate), (), "shop"),
         row("ListPolicies", Any(Read), (), ""),

@@ -127,6 +127,19 @@ impl VolumeReports {
         Some(self.unheard.get(&node).map_or(contact, |at| contact.min(*at)))
     }
 
+    /// These reports for a simulation that begins at `at`: no copy gets newer, and each node answers at once what it is asked.
+    pub(crate) fn frozen(&self, state: &State, at: Timestamp) -> Self {
+        let mut frozen = self.clone();
+        for (name, report) in frozen.nodes.values_mut().flat_map(|own| &mut own.volumes) {
+            report.version = state
+                .volume(name)
+                .map_or(report.version, |volume| volume.meta.version);
+            report.is_unproven = false;
+        }
+        state.nodes().for_each(|node| frozen.note_unheard(node.id, at));
+        frozen
+    }
+
     /// What a node has last reported about a volume.
     pub fn get(&self, node: NodeId, name: &str) -> Option<&VolumeReport> {
         self.nodes.get(&node)?.volumes.get(name)

@@ -15,7 +15,7 @@ mod replacements;
 mod results;
 mod routes;
 mod shown;
-mod stack_plan;
+pub(super) mod stack_plan;
 mod stacks;
 mod stale;
 mod steps;

@@ -117,12 +117,11 @@ impl ControlRpc {
             let mut plan = match request.survive {
                 Some(label) => {
                     let subject = (asked.namespace.as_str(), label.as_str());
-                    let found = preview::survive(&state, &admitted, subject, now, ids)?.with_images(
-                        &state,
-                        &admitted,
-                        subject,
-                        |image| images.holders_of_built(&state, image),
-                    )?;
+                    let reports = volumes.reports().clone();
+                    let found = preview::survive((&state, &reports), &admitted, subject, now, ids)?
+                        .with_images(&state, &admitted, subject, |image| {
+                            images.holders_of_built(&state, image)
+                        })?;
                     wire::StackPlan {
                         survival: Some(survival(found)),
                         ..wire::StackPlan::default()
@@ -147,7 +146,7 @@ impl ControlRpc {
     }
 }
 
-fn number(count: usize) -> u32 {
+pub(in crate::rpc) fn number(count: usize) -> u32 {
     u32::try_from(count).unwrap_or(u32::MAX)
 }
 
@@ -220,17 +219,21 @@ fn tasks(effects: TaskEffects) -> wire::PlannedTasks {
     }
 }
 
+pub(in crate::rpc) fn risk_kind(kind: RiskKind) -> wire::RiskKind {
+    match kind {
+        RiskKind::Already => wire::RiskKind::Already,
+        RiskKind::Data => wire::RiskKind::Data,
+        RiskKind::Bound => wire::RiskKind::Bound,
+        RiskKind::Room => wire::RiskKind::Room,
+        RiskKind::Dependency => wire::RiskKind::Dependency,
+        RiskKind::Quorum => wire::RiskKind::Quorum,
+    }
+}
+
 fn survival(survival: Survival) -> wire::Survival {
     let risk = |risk: Risk| wire::SurvivalRisk {
         service: risk.service,
-        kind: match risk.kind {
-            RiskKind::Already => wire::RiskKind::Already,
-            RiskKind::Data => wire::RiskKind::Data,
-            RiskKind::Bound => wire::RiskKind::Bound,
-            RiskKind::Room => wire::RiskKind::Room,
-            RiskKind::Dependency => wire::RiskKind::Dependency,
-        }
-        .into(),
+        kind: risk_kind(risk.kind).into(),
         lost: risk.lost,
         more_lost: number(risk.more_lost),
         tasks: number(risk.tasks),

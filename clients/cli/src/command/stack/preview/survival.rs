@@ -1,7 +1,8 @@
 //! Prints what the loss of a host would do to a stack.
 
+use client::capacity::risk_words;
 use client::words::names;
-use proto::control::{RiskKind, StackPlan, Survival, SurvivalRisk};
+use proto::control::{StackPlan, Survival, SurvivalRisk};
 use serde_json::{Value, json};
 
 use super::{CHANGES, Output};
@@ -26,17 +27,6 @@ fn has_risks(survival: &Survival) -> bool {
     !survival.risks.is_empty() || !survival.quorum.is_empty()
 }
 
-/// The name of a kind of risk in JSON, and what a service with it would do.
-fn words(kind: RiskKind) -> (&'static str, &'static str) {
-    match kind {
-        RiskKind::Already => ("already", "does not fit even with all hosts"),
-        RiskKind::Data => ("data", "would wait for its data"),
-        RiskKind::Bound => ("bound", "could run nowhere else"),
-        RiskKind::Room => ("room", "would not fit"),
-        RiskKind::Dependency => ("dependency", "would wait for another service"),
-    }
-}
-
 fn without(lost: &[String], more: u32) -> String {
     match lost {
         [] => String::new(),
@@ -55,7 +45,7 @@ pub(super) fn lines(stack: &str, label: &str, survival: &Survival) -> Vec<String
     }
     let mut lines = Vec::new();
     for risk in &survival.risks {
-        let (does, without) = (words(risk.kind()).1, without(&risk.lost, risk.more_lost));
+        let (does, without) = (risk_words(risk.kind()).1, without(&risk.lost, risk.more_lost));
         lines.push(format!("! service {} {does}{without}", risk.service));
         lines.push(format!(
             "    {}: {}",
@@ -91,7 +81,7 @@ fn json(stack: &str, survival: &Survival) -> Value {
     let risk = |risk: &SurvivalRisk| {
         json!({
             "Service": risk.service,
-            "Kind": words(risk.kind()).0,
+            "Kind": risk_words(risk.kind()).0,
             "Lost": risk.lost,
             "MoreLost": risk.more_lost,
             "Tasks": risk.tasks,
