@@ -33,6 +33,8 @@ pub struct NodeFacts {
     pub deleted_folders: Vec<String>,
     /// Absent while the node has enough memory.
     pub memory_shortage: Option<MemoryShortage>,
+    /// The last order to reboot that the host has failed to carry out.
+    pub reboot_failure: Option<crate::object::RebootFailure>,
     /// The space on the disk with the volumes; absent: unknown.
     pub volume_disk: Option<DiskSpace>,
 }
@@ -56,6 +58,7 @@ impl NodeFacts {
         for text in of_disks
             .chain(of_folders)
             .chain(&mut self.deleted_folders)
+            .chain(self.reboot_failure.as_mut().map(|own| &mut own.reason))
             .chain([
                 &mut self.address_problem,
                 &mut self.packet_loss,

@@ -186,6 +186,8 @@ kinds! {
     ClockWrong = "clock_wrong", 300;
     /// A worker still runs the previous release, although the state is converted.
     NodeOutdated = "node_outdated", 600;
+    /// A round of reboots has failed, or one of its steps has waited for long.
+    RebootStalled = "reboot_stalled", 0;
     /// A disk of a node takes no writes.
     DiskUnwritable = "disk_unwritable", 0;
     /// The firewall of a node seems to drop the packets of its containers.

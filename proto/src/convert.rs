@@ -18,6 +18,7 @@ mod job;
 mod object;
 mod options;
 mod plain;
+mod reboot;
 mod route;
 mod route_rules;
 mod spec;

@@ -186,8 +186,10 @@ classify! {
     types::Meta { version, created_at_ms, updated_at_ms }
     types::Cluster {
         id, meta, task_history_limit, heartbeat_ns, address_pools, subnet_prefix, security, level, data_path_port, ingress, later_lives,
-        problem_wait_ns, is_drill, converted_at_ms, kept_homes: nothing
+        problem_wait_ns, is_drill, converted_at_ms, kept_homes: nothing, reboots
     }
+    types::RebootRound { started_at_ms, ended_at_ms, outcome, reason: nothing, turns, notes: nothing }
+    types::RebootTurn { node, hostname, phase, since_ms }
     types::Security {
         authority, next, next_cross_signed, next_since_ms, certificate_expiry_ns, token_key: nothing, tokens, last_token,
         unlock_key: nothing, epoch, autolock, former_unlock_keys: nothing
@@ -200,7 +202,8 @@ classify! {
     types::ManagerStatus { leader, reachable, voter, address }
     types::NodeDescription {
         hostname, platform, nano_cpus, memory_bytes, engine_version, engine_labels, address, level, tunnel_key: identity, answers,
-        generic, ports_in_use, disk_is_short, volumes, volume_disk_bytes, ingress_addresses, routes, shares, cannot_map_users
+        generic, ports_in_use, disk_is_short, volumes, volume_disk_bytes, ingress_addresses, routes, shares, cannot_map_users,
+        can_reboot, boot_id
     }
     types::HostRoutes { subnets }
     types::PortsInUse { ports }

@@ -28,6 +28,7 @@ use crate::containers::{HostContainers, HostNetworks};
 use crate::events::EventLog;
 use crate::floating::{FloatingAddress, FloatingFolders};
 use crate::host_api::{ControlService, HostService};
+use crate::host_reboot::HostReboot;
 use crate::images::Images;
 use crate::ingress::{Ingress, IngressAddresses};
 use crate::kept_logs::{KeptLogs, LogSettings};
@@ -105,6 +106,8 @@ pub struct AgentConfig {
     pub ingress: IngressAddresses,
     /// The folder with the drivers of the floating address.
     pub floating_driver_dir: PathBuf,
+    /// The command for `/bin/sh` that reboots this host; absent: the host takes part in no round of reboots.
+    pub reboot_command: Option<String>,
 }
 
 /// Why an agent cannot start, get tasks, or remove its network.
@@ -272,6 +275,7 @@ impl Agent {
             },
         };
         let tasks = Arc::new(tasks);
+        let reboot = HostReboot::new(config.reboot_command, runtime::boot_id(), data("reboot"));
         let session = SessionContext {
             announced: AnnouncedLeader::new(keychain.clone()),
             keychain,
@@ -284,6 +288,8 @@ impl Agent {
                 level: proto::release::level(),
                 generic: config.generic,
                 cannot_map_users: crate::blocking::in_place(|| cannot_map_users(&runtime, &config.data_dir)),
+                can_reboot: reboot.is_possible(),
+                boot_id: runtime::boot_id(),
                 ingress_addresses: config.ingress.described(),
                 ..NodeDescription::default()
             },
@@ -299,6 +305,7 @@ impl Agent {
             volume_store: volumes.clone(),
             facts: FactFinder::new(config.data_dir.clone()),
             keeper: VolumeKeeper::new(tasks.clone(), config.peers),
+            reboot,
             role: watch::Sender::new(None),
             problem: watch::Sender::new(None),
         };

@@ -53,6 +53,9 @@ mod tasks;
 // Moves, standbys, snapshots and backups of volumes.
 mod volume_keeper;
 
+// The reboot of this host, in its turn.
+mod host_reboot;
+
 // What keeps the node from its work.
 mod node_facts;
 

@@ -76,6 +76,7 @@ pub(crate) struct SessionContext {
     pub(crate) volumes: watch::Receiver<Option<model::object::NodeVolumes>>,
     pub(crate) volume_store: Arc<crate::volumes::Volumes>,
     pub(crate) keeper: Arc<crate::volume_keeper::VolumeKeeper>,
+    pub(crate) reboot: Arc<crate::host_reboot::HostReboot>,
     /// The role that the managers give to this node. `None` until a manager has sent it.
     pub(crate) role: watch::Sender<Option<NodeRole>>,
     pub(crate) announced: AnnouncedLeader,
@@ -301,6 +302,9 @@ impl SessionContext {
                 Ok(duties) => self.keeper.set_duties(message.epoch, duties),
                 Err(error) => tracing::warn!("cannot read the volume assignments of this node: {error}"),
             }
+        }
+        if let Some(order) = message.reboot {
+            self.reboot.take(order.into());
         }
         if !message.adopted.is_empty() {
             let volumes = self.volume_store.clone();

@@ -41,6 +41,7 @@ fn cluster(managers: &[(u128, NodeState)]) -> State {
         problem_wait: None,
         is_drill: false,
         kept_homes: Vec::new(),
+        reboots: None,
         converted_at: None,
     };
     let managers = managers.iter().map(|(id, state)| {

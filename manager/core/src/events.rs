@@ -15,7 +15,7 @@ use crate::txn::{Change, Changes};
 pub struct ClusterEvent {
     /// Kind of the object: service, node, network, secret, config, volume, certificate or issuer.
     pub kind: &'static str,
-    /// What happened: create, update or remove; for a volume also the work that has ended, such as move or backup.
+    /// What happened: create, update or remove; for a node also reboot; for a volume also the work that has ended, such as move.
     pub action: &'static str,
     /// ID of the object.
     pub id: String,
@@ -216,11 +216,41 @@ fn volume_events(change: &Change) -> Vec<ClusterEvent> {
         .collect()
 }
 
+/// An event for each node whose turn in a round of reboots has entered another phase.
+fn reboot_events(change: &Change) -> Vec<ClusterEvent> {
+    let (Some(Object::Cluster(was)), Some(Object::Cluster(is))) = (&change.before, &change.after) else {
+        return Vec::new();
+    };
+    let Some(round) = &is.reboots else {
+        return Vec::new();
+    };
+    let known = was.reboots.iter().flat_map(|earlier| &earlier.turns);
+    let known = BTreeMap::from_iter(known.map(|turn| (turn.node, turn)));
+    let changed = round
+        .turns
+        .iter()
+        .filter(|turn| known.get(&turn.node) != Some(turn));
+    let events = changed.map(|turn| ClusterEvent {
+        kind: Kind::Node.as_str(),
+        action: "reboot",
+        id: turn.node.to_string(),
+        attributes: [("name", turn.hostname.as_str()), ("phase", turn.phase.as_str())]
+            .map(|(key, value)| (key.to_owned(), value.to_owned()))
+            .into(),
+    });
+    events.collect()
+}
+
 /// The events of a log entry.
 pub fn events(changes: &Changes) -> Vec<ClusterEvent> {
     let all = changes.items.iter();
-    all.flat_map(|change| event(change).into_iter().chain(volume_events(change)))
-        .collect()
+    all.flat_map(|change| {
+        event(change)
+            .into_iter()
+            .chain(volume_events(change))
+            .chain(reboot_events(change))
+    })
+    .collect()
 }
 
 /// The changes between two states, for a manager that received a newer state as a whole.

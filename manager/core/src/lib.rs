@@ -26,6 +26,9 @@ pub mod certificates;
 // A request becomes a transaction, or a refusal.
 pub mod admit;
 
+// Requests about the round of reboots, and the loop of the leader that drives it.
+pub mod reboots;
+
 // The state of an earlier release is converted, and its programs run beside this one for a while.
 pub mod upgrade;
 

@@ -112,7 +112,17 @@ impl Dirty {
                         matches!(&change.after, Some(Object::Node(n)) if n.status.arrived_at.is_some());
                     self.joined |= joins(change.before.as_ref(), change.after.as_ref());
                 }
-                Key::Network(_) | Key::Cluster => self.room = true,
+                Key::Network(_) => self.room = true,
+                Key::Cluster => {
+                    self.room = true;
+                    // The turn of a paused node begins and ends without a change of the node.
+                    for object in change.before.iter().chain(&change.after) {
+                        if let Object::Cluster(cluster) = object {
+                            let notes = cluster.reboots.as_ref().and_then(|round| round.notes.as_ref());
+                            self.nodes.extend(notes.map(|notes| notes.node));
+                        }
+                    }
+                }
                 Key::Volume(_) => {
                     self.room = true;
                     if let Some(Object::Volume(volume)) = &change.after {

@@ -15,6 +15,7 @@ mod hosts;
 mod jobs;
 mod nodes;
 mod outside;
+mod reboots;
 mod services;
 mod shared_node;
 mod tokens;
@@ -102,6 +103,7 @@ impl ProblemTracker {
         }
         let mut findings = self.costly.clone();
         nodes::find(state, observed, &mut findings);
+        reboots::find(state, observed, &mut findings);
         services::find(state, observed, &self.surveys, &mut findings);
         failed_deploys::find(state, now, &mut findings);
         ended_stacks::find(state, now, &mut findings);

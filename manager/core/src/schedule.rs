@@ -202,6 +202,7 @@ fn place(
                 && needs.is_free()
                 && path_homes::of_task(scratch, task).is_empty()
                 && task.files_from.is_none()
+                && scratch.node_that_holds(task).is_none()
                 && project::preferred_nodes(scratch, task, &load) == [None, None];
             let known = like
                 .take()
@@ -446,7 +447,7 @@ impl NodeChoice {
         let asked = filter::Requirements::of(state, &task);
         let only = match task.slot {
             SlotKey::Node(own) => Some(own),
-            SlotKey::Replica(_) => (asked.volumes.home())
+            SlotKey::Replica(_) => (asked.volumes.home().or(asked.held_by))
                 .or_else(|| asked.paths.iter().find_map(path_homes::PathNeed::only_node)),
         };
         let classes = match only {

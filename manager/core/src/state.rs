@@ -17,6 +17,7 @@ pub mod migrations;
 pub(crate) mod moved_routes;
 mod node_loads;
 mod occasion;
+mod reboots;
 mod released_addresses;
 mod remembered_vips;
 pub mod replay;

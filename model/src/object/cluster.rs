@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use ipnet::IpNet;
 
-use super::{KeptHomes, Meta, NodeRole};
+use super::{KeptHomes, Meta, NodeRole, RebootRound};
 use crate::{ClusterId, Level, Timestamp};
 
 /// The settings and keys of the cluster. The replicated state contains one such object.
@@ -41,6 +41,8 @@ pub struct Cluster {
     pub problem_wait: Option<Duration>,
     /// The homes of written host paths, also of removed services; the last change comes first.
     pub kept_homes: Vec<KeptHomes>,
+    /// The round of reboots in progress, or else the last one.
+    pub reboots: Option<RebootRound>,
 }
 
 impl Cluster {

@@ -123,6 +123,10 @@ pub struct NodeDescription {
     pub disk_is_short: bool,
     /// Whether the host has failed the trial of a [user namespace](crate::spec::TaskSpec::own_users).
     pub cannot_map_users: bool,
+    /// Whether the daemon has a command that reboots its host.
+    pub can_reboot: bool,
+    /// The ID that the kernel has given to the present boot of the host; empty: unknown.
+    pub boot_id: String,
     /// The named volumes that the node has, other than those whose home the node is known to be. At most
     /// [`NODE_VOLUMES_MAX`](crate::spec::NODE_VOLUMES_MAX).
     pub volumes: NodeVolumes,

@@ -18,7 +18,7 @@ const PROGRAM_MAX: usize = 64;
 
 checked_messages! {
     c: m::Cluster, w::Cluster {
-        id, meta, task_history_limit, address_pools, subnet_prefix, data_path_port, security, level, later_lives, is_drill, kept_homes;
+        id, meta, task_history_limit, address_pools, subnet_prefix, data_path_port, security, level, later_lives, is_drill, kept_homes, reboots;
         heartbeat: heartbeat_ns, problem_wait: problem_wait_ns, converted_at: converted_at_ms
     }
     write { ingress: (c.ingress != Default::default()).then(|| (&c.ingress).into()) }
@@ -129,7 +129,8 @@ messages! {
     d: m::Drain, w::NodeDrain { order; deadline: deadline_ns, deadline_at: deadline_at_ms };
 
     d: m::NodeDescription, w::NodeDescription {
-        hostname, platform, engine_version, engine_labels, address, level, tunnel_key, answers, generic, disk_is_short, cannot_map_users;
+        hostname, platform, engine_version, engine_labels, address, level, tunnel_key, answers, generic, disk_is_short, cannot_map_users,
+        can_reboot, boot_id;
         cpus: nano_cpus, memory: memory_bytes, volume_disk: volume_disk_bytes
     }
     write {

@@ -15,7 +15,7 @@ checked_messages! {
     };
     l: m::Leftover, w::Leftover { node, is_expired; until: until_ms };
     h: m::Handover, w::Handover { number, kind, target, phase, restore; began_at: began_at_ms, stopped_at: stopped_at_ms };
-    f: NodeFacts, d::NodeFacts { disks, address_problem, packet_loss, tracking_shortage, firewall, hidden_folders, memory_kills, closed_ports, deleted_folders, memory_shortage, volume_disk };
+    f: NodeFacts, d::NodeFacts { disks, address_problem, packet_loss, tracking_shortage, firewall, hidden_folders, memory_kills, closed_ports, deleted_folders, memory_shortage, reboot_failure, volume_disk };
     s: DiskSpace, d::DiskSpace { used, free };
     s: MemoryShortage, d::MemoryShortage { total, available, task, excess };
     b: m::WayBack, w::WayBack { number, node, services };

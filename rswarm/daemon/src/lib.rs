@@ -127,6 +127,10 @@ pub struct Args {
         env = "RSWARM_FLOATING_DRIVER_DIR"
     )]
     floating_driver_dir: PathBuf,
+    /// Reboot this host with this shell command when it has its turn in `rswarm node reboot`, such as "systemctl reboot". The packages
+    /// set it [default: none, so the node is refused]
+    #[arg(long, value_name = "COMMAND", env = "RSWARM_REBOOT_COMMAND")]
+    reboot_command: Option<String>,
     #[command(flatten)]
     ingress: ingress_options::IngressOptions,
     #[command(flatten)]
@@ -323,6 +327,7 @@ async fn run_until_signal(args: Args, socket: PathBuf) -> Result<u8, DaemonError
         logs: settings.logs,
         ingress,
         floating_driver_dir: std::path::absolute(&args.floating_driver_dir)?,
+        reboot_command: args.reboot_command,
         secrets: (args.secret_driver_dir)
             .map_or(settings.secrets, |driver_dir| SecretSettings { driver_dir }),
     })

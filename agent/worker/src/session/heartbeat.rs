@@ -198,7 +198,10 @@ pub(super) async fn run(
             shares: shares.borrow_and_update().clone(),
         });
         share_reports = share_reports.saturating_sub(1);
-        let facts = (context.facts.newest()).map(|own| context.network.reachability.with_findings(own));
+        let facts = (context.facts.newest()).map(|own| model::node_facts::NodeFacts {
+            reboot_failure: context.reboot.failure(),
+            ..context.network.reachability.with_findings(own)
+        });
         let request = w::HeartbeatRequest {
             session: session.clone(),
             unreached,

@@ -310,6 +310,7 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
             let own_id = resolve_self(client, "self").await?;
             let cluster = client.cluster().await?;
             let nodes = client.nodes(&args.filter).await?;
+            let round = cluster.reboots.as_ref().filter(|round| round.is_running());
             let mut left = BTreeMap::new();
             for (node, _) in &nodes {
                 left.insert(node.id, tasks_left(client, node).await?.unwrap_or_default());
@@ -325,6 +326,7 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
                         "DataPlane": docker::data_plane(n), "Disk": docker::disk(n),
                         "Availability": availability, "AvailabilityShown": shown, "ManagerStatus": manager_status(n, manager.as_ref()),
                         "TLSStatus": tls_status(n, &cluster), "EngineVersion": n.description.engine_version, "Address": n.description.address,
+                        "Reboot": round.and_then(|round| round.turn_of(n.id)).map_or("", |turn| turn.phase.as_str()),
                     })
                 })
                 .collect();
@@ -336,6 +338,9 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
                 ("MANAGER STATUS", "ManagerStatus"),
                 ("ENGINE VERSION", "EngineVersion"),
             ];
+            if round.is_some() {
+                columns.insert(4, ("REBOOT", "Reboot"));
+            }
             // These columns appear only if a node has a problem.
             if nodes.iter().any(|(n, _)| !n.status.unreached.is_empty()) {
                 columns.insert(3, ("DATA PLANE", "DataPlane"));

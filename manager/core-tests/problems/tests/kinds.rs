@@ -298,6 +298,14 @@ fn hung_job(service: &mut Service) {
     });
 }
 
+fn failed_reboots(watch: &mut Watch) {
+    let mut cluster = (**watch.state.cluster().unwrap()).clone();
+    let round = cluster.reboots.insert(Default::default());
+    (round.outcome, round.ended_at) = (model::object::RebootOutcome::Failed, Some(watch.observed.now));
+    round.reason = "after 1h, h2 has not come back".into();
+    watch.put(Object::Cluster(cluster.into()));
+}
+
 fn older_worker(watch: &mut Watch) {
     let mut cluster = (**watch.state.cluster().unwrap()).clone();
     cluster.converted_at = Some(watch.observed.now);
@@ -336,6 +344,7 @@ fn provoke(w: &mut Watch, kind: K) {
         }
         K::ClockWrong => w.observed.clock_offsets = [(H2, -11_000)].into(),
         K::NodeOutdated => older_worker(w),
+        K::RebootStalled => failed_reboots(w),
         K::DiskUnwritable => facts(w, |f| f.disks = disk(1, "is read-only")),
         K::SubnetOverlaps => routed_network(w, |n| n.description.routes = ["10.0.0.0/16".parse().unwrap()].into()),
         K::ConnectionsShort => facts(w, |f| f.tracking_shortage = "the kernel tracks 8000 connections".into()),

@@ -325,6 +325,7 @@ pub fn init_cluster(
         problem_wait: None,
         is_drill: false,
         kept_homes: Vec::new(),
+        reboots: None,
         converted_at: None,
     };
     let mut scratch = Scratch::new(state);

@@ -323,6 +323,12 @@ fn of_access(entry: &AccessEntry) -> Settings {
     }
 }
 
+/// The state of a round of reboots, with its first hosts.
+fn of_round(round: &model::object::RebootRound) -> String {
+    let hosts = Vec::from_iter(round.turns.iter().map(|turn| turn.hostname.as_str()));
+    format!("{} ({:.200})", round.outcome.as_str(), hosts.join(", "))
+}
+
 fn of_cluster(old: &Cluster, new: &Cluster) -> Vec<String> {
     let public = |cluster: &Cluster| {
         let (duration, balancer) = (model::units::format_duration, cluster.ingress.balancer.clone());
@@ -354,6 +360,10 @@ fn of_cluster(old: &Cluster, new: &Cluster) -> Vec<String> {
                     .unwrap_or_default(),
             ),
             ("drill", cluster.is_drill.to_string()),
+            (
+                "reboots",
+                cluster.reboots.as_ref().map(of_round).unwrap_or_default(),
+            ),
             (
                 "certificate_expiry",
                 duration(cluster.security.certificate_expiry),

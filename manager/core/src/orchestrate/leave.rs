@@ -155,8 +155,12 @@ fn leaving(state: &State, service: &Service) -> Vec<(Arc<Task>, &'static str, Dr
         let holds = asked.is_empty()
             || *(fits.entry((asked.as_slice(), node.id)))
                 .or_insert_with(|| constraint::all_hold(node, asked));
-        if !holds {
-            let why = "its node no longer meets the placement constraints";
+        if !holds || state.task_leaves_for_reboot(task) {
+            let why = if holds {
+                "its node is about to reboot"
+            } else {
+                "its node no longer meets the placement constraints"
+            };
             let how = Drain {
                 order: UpdateOrder::StartFirst,
                 ..Drain::default()

@@ -235,6 +235,7 @@ fn words(refused: ExclusionReason) -> &'static str {
         ExclusionReason::CannotEncrypt => "cannot encrypt networks",
         ExclusionReason::Generic => "insufficient generic resources",
         ExclusionReason::Affinity => "affinity not satisfied",
+        ExclusionReason::Reboot => "the task waits for the reboot of its node",
         ExclusionReason::Kept => "kept for tasks of higher priority",
         ExclusionReason::VolumeSpace => "insufficient disk space for volumes",
         ExclusionReason::Unregistered => "not heard of since the leader changed",
@@ -255,6 +256,7 @@ fn asked_of(state: &State, refused: ExclusionReason, task: &Task) -> String {
         | ExclusionReason::CannotEncrypt
         | ExclusionReason::Kept
         | ExclusionReason::Manager
+        | ExclusionReason::Reboot
         | ExclusionReason::Unregistered => {}
         ExclusionReason::Generic => {
             list.extend(reservations.generic.iter().map(|(kind, n)| format!("{kind}={n}")));
@@ -355,6 +357,7 @@ fn reason(state: &State, node: &Node, refused: ExclusionReason, task: &Task) -> 
         | ExclusionReason::Affinity
         | ExclusionReason::Kept
         | ExclusionReason::Manager
+        | ExclusionReason::Reboot
         | ExclusionReason::Unregistered => asked(),
     }
 }

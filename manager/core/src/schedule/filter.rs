@@ -24,6 +24,8 @@ pub enum ExclusionReason {
     Volume,
     /// The files of a host path of the task are not on the node.
     Path,
+    /// The slot of the task waits for another node, which reboots.
+    Reboot,
     /// The node is not ready, or takes no tasks.
     NotReady,
     /// The node has too little free CPU or memory.
@@ -62,6 +64,8 @@ pub(super) struct Requirements {
     neighbours: Neighbours,
     pub(super) volumes: VolumeNeeds,
     pub(super) paths: Vec<PathNeed>,
+    /// The node for whose reboot the task waits. The home of a volume counts more, because it may have changed meanwhile.
+    pub(super) held_by: Option<NodeId>,
     /// Whether only the free CPU and memory must be checked for each node. All other requirements are then equal for
     /// all nodes of a class.
     is_size_alone: bool,
@@ -82,10 +86,12 @@ impl Requirements {
         let constraints: Option<Vec<Constraint>> = all.map(|c| constraint::parse(c).ok()).collect();
         let neighbours = Neighbours::of(state, task);
         let paths = path_homes::of_task(state, task);
+        let held_by = state.node_that_holds(task).filter(|_| volumes.home().is_none());
         let is_size_alone = constraints.iter().flatten().all(|c| !c.names_one_node())
             && neighbours.is_empty()
             && volumes.is_free()
             && paths.is_empty()
+            && held_by.is_none()
             && task.host_ports.is_empty()
             && task.spec.resources.reservations.generic.is_empty()
             && task.spec.placement.max_replicas_per_node == 0
@@ -100,6 +106,7 @@ impl Requirements {
             neighbours,
             volumes,
             paths,
+            held_by,
             is_size_alone,
             now: state.time().max(task.meta.created_at),
         }
@@ -119,7 +126,8 @@ impl Requirements {
     /// volume or path, because the task can run nowhere else. Neither does a drain after a move has failed, if it lets tasks wait for their data.
     fn is_closed(&self, node: &Node) -> bool {
         let has_files = |need: &PathNeed| need.is_settled() && need.only_node() == Some(node.id);
-        let is_home = self.volumes.home() == Some(node.id) || self.paths.iter().any(has_files);
+        let is_home =
+            self.volumes.home().or(self.held_by) == Some(node.id) || self.paths.iter().any(has_files);
         let keeps_own = || match node.spec.availability {
             Availability::Active | Availability::Pause => true,
             Availability::Drain => {
@@ -137,6 +145,7 @@ impl Requirements {
     pub(super) fn allows(&self, state: &State, node: &Node, task: &Task) -> bool {
         self.volumes.allow(node)
             && self.paths.iter().all(|need| need.allows(node))
+            && self.held_by.is_none_or(|id| id == node.id)
             && !self.keeps_off(state, node)
             && self.holds(node)
             && generic::has_enough(node, task)
@@ -160,7 +169,8 @@ impl Requirements {
 
     fn keeps_off(&self, state: &State, node: &Node) -> bool {
         let is_kept_off = |service: &Arc<Service>| is_kept_off(state, node, service);
-        self.confined.as_ref().is_some_and(is_kept_off) && self.volumes.home() != Some(node.id)
+        self.confined.as_ref().is_some_and(is_kept_off)
+            && self.volumes.home().or(self.held_by) != Some(node.id)
     }
 
     fn holds(&self, node: &Node) -> bool {
@@ -188,6 +198,9 @@ pub(super) fn check_by(
     // A constraint that names another node is the plainer reason.
     if !asked.paths.iter().all(|need| need.allows(node)) && asked.holds(node) {
         return Some(ExclusionReason::Path);
+    }
+    if asked.held_by.is_some_and(|id| id != node.id) {
+        return Some(ExclusionReason::Reboot);
     }
     if asked.is_closed(node) {
         return Some(ExclusionReason::NotReady);

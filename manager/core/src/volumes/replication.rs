@@ -217,8 +217,13 @@ fn is_drained(state: &State, node: NodeId) -> bool {
     (state.node(node)).is_some_and(|n| n.spec.availability == Availability::Drain)
 }
 
+/// Whether a node must give up its volumes and copies. One that is drained for a reboot keeps them.
+fn is_given_up(state: &State, node: NodeId) -> bool {
+    is_drained(state, node) && !state.is_closed_for_reboot(node)
+}
+
 fn must_leave_home(state: &State, volume: &Volume) -> bool {
-    (volume.home).is_some_and(|home| state.node(home).is_none() || is_drained(state, home))
+    (volume.home).is_some_and(|home| state.node(home).is_none() || is_given_up(state, home))
 }
 
 /// Whether [`plan`] must run after a log entry. `state` contains the entry.

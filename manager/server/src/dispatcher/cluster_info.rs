@@ -1,5 +1,5 @@
 //! Data about the cluster that every node gets in addition to its tasks: managers, certificate authorities, the
-//! role of the node and the volumes that it adopts.
+//! role of the node, the volumes that it adopts, and its order to reboot.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use manager_core::{State, admit};
-use model::object::{NodeRole, TunnelKey, VolumeClaim};
+use model::object::{NodeRole, RebootOrder, TunnelKey, VolumeClaim};
 use model::spec::NODE_VOLUMES_MAX;
 use model::{NodeId, Timestamp};
 use proto::{dispatch as wire, types};
@@ -33,6 +33,7 @@ pub(super) struct NodeInfo {
     is_manager: bool,
     must_renew_certificate: bool,
     adopted: Vec<VolumeClaim>,
+    reboot: Option<RebootOrder>,
 }
 
 impl NodeInfo {
@@ -45,6 +46,7 @@ impl NodeInfo {
             must_renew_certificate: known
                 .is_some_and(|n| !n.identity.issuer.is_empty() && n.identity.issuer != cluster.issuer),
             cluster: cluster.clone(),
+            reboot: state.reboot_order(node),
             adopted: state
                 .adopted_volumes(node)
                 .take(NODE_VOLUMES_MAX)
@@ -106,5 +108,6 @@ pub(super) fn session_message(info: &NodeInfo, heartbeat: Duration, now: Timesta
         volume_duties: None,
         wants_leases: true,
         finds_volumes: true,
+        reboot: info.reboot.as_ref().map(Into::into),
     }
 }

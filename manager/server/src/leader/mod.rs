@@ -11,6 +11,7 @@ pub(crate) mod host_paths;
 pub(crate) mod member_changes;
 pub(crate) mod notify_loop;
 pub(crate) mod problem_loop;
+pub(crate) mod reboot_loop;
 pub(crate) mod sweep_loop;
 pub(crate) mod traffic_loop;
 pub(crate) mod volume_loop;

@@ -42,6 +42,8 @@ struct TermReviews {
     certificates: GivenCertificates,
     awaited: BTreeMap<NodeId, AwaitedEntry>,
     problems: Arc<Vec<ClusterProblem>>,
+    /// Absent before the first review.
+    reboot_facts: Option<manager_core::reboots::RebootFacts>,
     reviewed: Instant,
     /// Durations of the last two reviews. A busy host may have delayed one of them.
     costs: [Duration; 2],
@@ -106,6 +108,15 @@ impl ProblemWatch {
         Some(reviews.problems.clone())
     }
 
+    /// What the last review has found for a round of reboots; `None` if this manager does not lead, or has only just begun to.
+    pub(crate) fn reboot_facts(&self) -> Option<manager_core::reboots::RebootFacts> {
+        let (role, reviews) = (*self.log.role().borrow(), self.reviews.lock());
+        let reviews = reviews
+            .as_ref()
+            .filter(|own| role.leader && own.term == role.term)?;
+        reviews.reboot_facts.clone()
+    }
+
     async fn lead(&self, writer: &WriteQueue) {
         let term = self.log.role().borrow().term;
         // The leader must know everything that earlier leaders committed, and have no report of an earlier term.
@@ -120,6 +131,7 @@ impl ProblemWatch {
             certificates: GivenCertificates::default(),
             awaited: BTreeMap::new(),
             problems: Arc::default(),
+            reboot_facts: None,
             reviewed: Instant::now(),
             costs: [Duration::ZERO; 2],
         });
@@ -141,6 +153,7 @@ impl ProblemWatch {
     fn review(&self, reviews: &mut TermReviews) -> Txn {
         let (began, state) = (Instant::now(), self.log.with_calendar(self.log.read()));
         let observed = self.observe(&state, reviews);
+        reviews.reboot_facts = Some(observed.reboot_facts(&state));
         let volumes = self.dispatcher.volumes.reports();
         let observed = Observed {
             volumes: Some(&*volumes),

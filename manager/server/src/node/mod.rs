@@ -590,6 +590,7 @@ impl Manager {
         let (sessions, volumes) = (&dispatcher.sessions, &dispatcher.volumes);
         let governing = [
             problems.clone().run(writer.clone()).boxed(),
+            crate::leader::reboot_loop::run(writer.clone(), problems.clone()).boxed(),
             control_loop::run(writer.clone(), sessions.clone(), dispatcher.assignments.clone()).boxed(),
             volume_loop::run(writer.clone(), sessions.clone(), volumes.clone()).boxed(),
             traffic_loop::run(writer.clone(), dispatcher.traffic.clone()).boxed(),

@@ -12,6 +12,7 @@ mod follows;
 mod logins;
 mod policies;
 mod problems;
+mod reboots;
 mod receivers;
 pub(crate) mod tokens;
 mod usage;
@@ -39,6 +40,7 @@ use proto::control::follows_server::FollowsServer;
 use proto::control::logins_server::LoginsServer;
 use proto::control::policies_server::PoliciesServer;
 use proto::control::problems_server::ProblemsServer;
+use proto::control::reboots_server::RebootsServer;
 use proto::control::receivers_server::ReceiversServer;
 use proto::control::tokens_server::TokensServer;
 use proto::control::usage_server::UsageServer;
@@ -74,6 +76,7 @@ impl Manager {
             .add_service(FollowsServer::new(follows::FollowsRpc(self.clone())))
             .add_service(AuditServer::new(audit::AuditRpc::new(self.clone())))
             .add_service(ProblemsServer::new(problems::ProblemsRpc(self.clone())))
+            .add_service(RebootsServer::new(reboots::RebootsRpc(self.clone())))
             .add_service(UsageServer::new(usage::UsageRpc::new(self.clone())))
             .add_service(VolumesServer::new(volumes::VolumesRpc::new(self.clone())))
     }

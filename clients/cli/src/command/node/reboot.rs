@@ -123,7 +123,7 @@ async fn follow(client: &Client, mut round: RebootProgress) -> Result<u8, Fail> 
             "The round goes on if this command ends with its host: {FOLLOW}."
         ));
     }
-    let mut shown: BTreeMap<String, (Phase, String, Instant)> = BTreeMap::new();
+    let mut shown: BTreeMap<String, (String, String, Instant)> = BTreeMap::new();
     loop {
         for turn in round
             .turns
@@ -131,7 +131,7 @@ async fn follow(client: &Client, mut round: RebootProgress) -> Result<u8, Fail> 
             .filter(|turn| turn.phase() != Phase::Waiting || !turn.detail.is_empty())
         {
             let is_news = shown.get(&turn.node_id).is_none_or(|(phase, detail, at)| {
-                *phase != turn.phase() || (*detail != turn.detail && at.elapsed() >= DETAIL_INTERVAL)
+                *phase != turn.phase_name || (*detail != turn.detail && at.elapsed() >= DETAIL_INTERVAL)
             });
             if is_news {
                 let separator = if turn.detail.is_empty() { "" } else { ": " };
@@ -139,7 +139,7 @@ async fn follow(client: &Client, mut round: RebootProgress) -> Result<u8, Fail> 
                     "{}: {}{separator}{}",
                     turn.hostname, turn.phase_name, turn.detail
                 ));
-                let seen = (turn.phase(), turn.detail.clone(), Instant::now());
+                let seen = (turn.phase_name.clone(), turn.detail.clone(), Instant::now());
                 shown.insert(turn.node_id.clone(), seen);
             }
         }

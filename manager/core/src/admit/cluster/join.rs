@@ -325,6 +325,7 @@ pub fn revive(state: &State, request: &Revival, now: Timestamp) -> Result<Admitt
         status: known.map(|n| n.status.clone()).unwrap_or_default(),
         identity: request.identity.clone(),
     })));
+    crate::reboots::end_by_restore(&mut scratch, now);
     Ok(Admitted::new(
         scratch,
         vec![Key::Cluster, Key::Node(request.node)],

@@ -25,7 +25,7 @@ use crate::volumes::replication::VolumeReports;
 /// # Errors
 /// [`Refusal`] if the node is missing or changed meanwhile, or if the deadline of its drain is out of bounds. Also if
 /// the node is the last manager, or if the other managers would have no quorum without it, or if its new role would part a
-/// service from its data.
+/// service from its data, or if its availability would change during its turn in a round of reboots.
 pub fn update_node(
     state: &State,
     reference: &str,
@@ -48,7 +48,11 @@ pub fn update_node(
         node.meta.version,
     )?;
     validate::labels("node", reference, &spec.labels)?;
-    spec.drain = drain(&node, &spec, now)?;
+    spec.drain = if (state.present_turn(node.id)).is_some_and(|(turn, _)| turn.phase.closes_node()) {
+        kept_for_reboot(&node, &spec)?
+    } else {
+        drain(&node, &spec, now)?
+    };
     let mut warnings = Vec::new();
     if spec.availability == Availability::Drain && node.spec.availability != Availability::Drain {
         warnings.extend(home::drain_warnings(
@@ -80,6 +84,18 @@ pub fn update_node(
         warnings,
         ..Admitted::new(scratch, vec![key])
     })
+}
+
+/// The drain settings of a node whose availability belongs to a round of reboots. A client of Docker leaves them out.
+fn kept_for_reboot(node: &Node, spec: &NodeSpec) -> Result<Option<Drain>, Refusal> {
+    if spec.availability == node.spec.availability && (spec.drain.is_none() || spec.drain == node.spec.drain)
+    {
+        return Ok(node.spec.drain);
+    }
+    Err(Refusal::not_now(format!(
+        "node {} keeps its availability, because it has its turn in a round of reboots: wait for that, or run `rswarm node reboot --cancel` first",
+        node.description.hostname
+    )))
 }
 
 /// The drain settings of a node, with the time when the deadline ends.

@@ -1,4 +1,4 @@
-//! Moves the volumes of services away from drained nodes.
+//! Moves the volumes of services away from drained nodes, and those with a standby from nodes that are about to reboot.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,8 +27,12 @@ impl Group<'_> {
                 .is_some_and(|report| report.is_on_broken_node);
         (is_broken
             || self
+                .volumes
+                .iter()
+                .any(|v| self.state.volume_leaves_for_reboot(v))
+            || self
                 .home()
-                .is_some_and(|home| super::is_drained(self.state, home)))
+                .is_some_and(|home| super::is_given_up(self.state, home)))
             && self.may_have_data()
             && (!self.users.is_empty() || self.unfinished_task().is_some())
     }

@@ -57,8 +57,8 @@ impl Group<'_> {
         ))
     }
 
-    /// All nodes but the home, the best first: a node that has not failed, has few other members of the service, has a copy,
-    /// and has few assignments and tasks.
+    /// All nodes but the home, the best first: a node that has not failed, has few other members of the service, has no
+    /// reboot ahead, has a copy, and has few assignments and tasks.
     pub(super) fn ranked_nodes(&self) -> Vec<NodeId> {
         let upkeep = &self.first().upkeep;
         let mut taken = Vec::new();
@@ -85,6 +85,7 @@ impl Group<'_> {
                 last.filter(|outcome| !outcome.error.is_empty())
                     .map(|outcome| outcome.at),
                 taken.iter().filter(|id| **id == node.id).count(),
+                self.state.awaits_reboot(node.id),
                 !upkeep.standbys.contains(&node.id),
                 Reverse(left.map(|left| left.until)),
                 // No constraint keeps a volume without services off the managers.
@@ -117,11 +118,11 @@ impl Group<'_> {
         self.hindrance(node).map_or(Ok(()), |why| Err(why.to_owned()))
     }
 
-    /// Why a standby that is up could not run the users.
+    /// Why a standby that is up could not run the users. Its reboot must not cost a new copy.
     pub(super) fn unfitness(&self, id: NodeId) -> Option<String> {
         self.state
             .node(id)
-            .filter(|n| n.status.state == NodeState::Ready)?;
+            .filter(|n| n.status.state == NodeState::Ready && !self.state.is_closed_for_reboot(id))?;
         self.can_serve(id).err()
     }
 

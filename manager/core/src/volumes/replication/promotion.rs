@@ -445,6 +445,15 @@ impl Group<'_> {
 
     /// Most hosts that shut down in order come back. That is better than a copy without their last writes.
     fn check_no_reboot(&self, copy: &BestCopy) -> Result<(), String> {
+        if self
+            .home()
+            .is_some_and(|home| self.state.reboot_order(home).is_some())
+        {
+            return Err(
+                "its node has its turn in a round of reboots, which `rswarm node reboot --cancel` ends"
+                    .into(),
+            );
+        }
         match self.shut_down_at() {
             Some(at) if !copy.loss.is_zero() && self.now.since(at) < REBOOT_TIME => Err(format!(
                 "its node has shut down without a last sync, and gets {} to come back",

@@ -29,7 +29,7 @@ impl Group<'_> {
         let is_given_up =
             contact.is_some_and(|at| self.has_come(at + spec.max_loss.clamp(PATIENCE.0, PATIENCE.1)));
         !is_given_up
-            && !super::is_drained(self.state, id)
+            && !super::is_given_up(self.state, id)
             && self.suits_users(node).is_ok()
             && self.has_no_stray_folder(node).is_ok()
     }

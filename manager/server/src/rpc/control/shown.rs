@@ -36,6 +36,7 @@ pub(super) fn without_secrets(object: &Object) -> types::Object {
             cluster.security.iter_mut().for_each(hide_keys);
             // Each token sees the cluster, but not the services of other stacks.
             cluster.kept_homes.clear();
+            cluster.reboots = cluster.reboots.take().for_viewer();
         }
         Some(Wire::Certificate(all)) => {
             *all = types::Certificate {
