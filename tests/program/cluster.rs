@@ -18,6 +18,8 @@ mod begins;
 mod branches;
 #[path = "cluster/browser.rs"]
 mod browser;
+#[path = "cluster/capacity.rs"]
+mod capacity;
 #[path = "cluster/certificates.rs"]
 mod certificates;
 #[path = "cluster/chart.rs"]
@@ -214,6 +216,11 @@ const ALL: &[(&str, Start, Scenario)] = &[
         "a browser follows a drain",
         Start::Cluster(1, 1),
         console_facts::a_browser_follows_a_drain,
+    ),
+    (
+        "capacity foresees the loss of a node",
+        Start::Cluster(1, 1),
+        capacity::capacity_foresees_the_loss_of_a_node,
     ),
     (
         "a browser sees what runs",

@@ -2,6 +2,7 @@
 
 mod error_reference;
 mod imports;
+mod losses;
 mod manual;
 mod members;
 mod pairs;

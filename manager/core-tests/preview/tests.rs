@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use manager_core::access::Sight;
 use manager_core::admit::{self, Admitted, RefusalKind};
+use manager_core::preview::capacity::{Capacity, LACKS_MAX, LossResult, Measurements, Supply, capacity};
 use manager_core::preview::simulation::{Simulation, WORK_MAX};
 use manager_core::preview::survival::{RISKS_MAX, survive_within};
 use manager_core::preview::{
@@ -12,13 +14,15 @@ use manager_core::preview::{
 };
 use manager_core::txn::{Action, Txn};
 use manager_core::volumes::replication::VolumeReports;
+use model::access::Rights;
 use model::ids::IdSource;
+use model::node_facts::DiskSpace;
 use model::object::{NodeState, Object, Task};
 use model::spec::{
     Autoscale, Dependency, DependencyCondition, FailureAction, FileTarget, Mount, MountKind, Schedule,
     SecretRef, SecretSpec, ServiceMode, ServiceSpec, StackSpec, UpdateOrder,
 };
-use model::{Bytes, NodeId, SecretId};
+use model::{Bytes, NanoCpus, NodeId, SecretId};
 
 use crate::orchestrate::tests::Sim;
 
@@ -626,5 +630,182 @@ fn equal_hosts_are_simulated_once_and_the_rest_is_bounded() {
     assert_eq!(
         (all.unchecked, all.risks.len(), all.more_risks),
         (0, RISKS_MAX, 40 - RISKS_MAX)
+    );
+}
+
+/// The capacity for a user with one grant. Only n1 and n2 have reported, and only n3 has the image `built`.
+fn capacity_for(sim: &Sim, grant: &str, work: usize) -> Capacity {
+    let space = DiskSpace {
+        used: Bytes(30),
+        free: Bytes(65),
+    };
+    let measured = Measurements {
+        tasks: [
+            (NodeId(1), (NanoCpus(7), Bytes(3 << 30))),
+            (NodeId(2), (NanoCpus(0), Bytes(1 << 30))),
+        ]
+        .into(),
+        disks: [(NodeId(1), space)].into(),
+        volumes: &VolumeReports::new(sim.now),
+        image_holders: &|image| image.starts_with("built").then(|| [NodeId(3)].into()),
+    };
+    let rights = Rights(vec![grant.parse().expect("a grant")]);
+    capacity(
+        Sight::new(&sim.state, &rights),
+        &measured,
+        work,
+        sim.now,
+        &mut ids(),
+    )
+}
+
+/// The result of the loss of one node: each service with its kind of risk, and its missing and remaining tasks.
+fn loss_of(all: &Capacity, node: u128) -> String {
+    let own = all
+        .nodes
+        .iter()
+        .find(|own| own.node == NodeId(node))
+        .expect("there");
+    let LossResult::Checked(lacks) = &own.loss else {
+        return format!("{:?}", own.loss);
+    };
+    let listed = (lacks.listed.iter()).map(|l| format!("{} {:?} -{} {}", l.service, l.kind, l.tasks, l.left));
+    Vec::from_iter(listed).join("; ")
+}
+
+fn edit_node(sim: &mut Sim, id: u128, edit: impl FnOnce(&mut model::object::Node)) {
+    let mut node = (**sim.state.node(NodeId(id)).expect("there")).clone();
+    edit(&mut node);
+    sim.commit(Txn {
+        expect: Vec::new(),
+        actions: vec![Action::Put(Object::Node(node.into()))],
+    });
+}
+
+#[test]
+fn the_free_amount_is_neither_reserved_nor_used_and_unknown_without_an_answer() {
+    let mut sim = Sim::new(3);
+    edit_node(&mut sim, 1, |node| node.description.volume_disk = Bytes(100));
+    deploy(&mut sim, &stack("shop", vec![service("web", 3, 2)]), 2);
+    let of = |sim: &Sim, grant, id| {
+        let mut nodes = capacity_for(sim, grant, WORK_MAX).nodes.into_iter();
+        nodes.find(|own| own.node == NodeId(id)).expect("there")
+    };
+    let gib = |s: Supply| [s.present, s.reserved, s.used, s.free].map(|bytes| bytes.map(|bytes| bytes >> 30));
+    for (name, grant, node, want) in [
+        ("more is used", "read:*", 1, [Some(8), Some(2), Some(3), Some(5)]),
+        (
+            "more is reserved",
+            "read:*",
+            2,
+            [Some(8), Some(2), Some(1), Some(6)],
+        ),
+        ("no report", "read:*", 3, [Some(8), Some(2), None, None]),
+        (
+            "a token of one stack",
+            "deploy:shop",
+            1,
+            [Some(8), None, None, None],
+        ),
+    ] {
+        assert_eq!(gib(of(&sim, grant, node).memory), want, "{name}");
+    }
+    assert_eq!(of(&sim, "read:*", 1).disk.free, Some(65));
+    assert_eq!(of(&sim, "read:shop", 1).disk.free, None);
+    sim.node_seen(1, NodeState::Disconnected);
+    let silent = of(&sim, "read:*", 1);
+    assert_eq!([silent.cpu.used, silent.memory.used, silent.disk.used], [None; 3]);
+}
+
+#[test]
+fn a_token_learns_only_about_the_losses_of_its_own_services() {
+    let mut sim = Sim::new(3);
+    let other = vec![with(service("api", 1, 0), on_n1), service("huge", 1, 9)];
+    deploy(&mut sim, &stack("other", other), 2);
+    let db = with(with(service("db", 1, 0), on_n1), |s| volume(s, "data"));
+    deploy(&mut sim, &stack("shop", vec![db]), 4);
+    let mut data = (**sim.state.volume("data").unwrap()).clone();
+    data.upkeep.protection = model::spec::Protection::from_settings([("standby.failover", "auto")]).unwrap();
+    sim.commit(Txn {
+        expect: Vec::new(),
+        actions: vec![Action::Put(Object::Volume(Arc::new(data)))],
+    });
+    for (grant, want, sees_all) in [
+        ("read:*", "api Bound -1 0; db Data -1 0", true),
+        ("deploy:shop", "db Data -1 0", false),
+    ] {
+        let all = capacity_for(&sim, grant, WORK_MAX);
+        assert_eq!(loss_of(&all, 1), want);
+        for part in ["huge", "no_failover: Some"] {
+            assert_eq!(format!("{all:?}").contains(part), sees_all, "{grant}: {part}");
+        }
+    }
+}
+
+#[test]
+fn without_a_quorum_no_task_is_replaced_and_all_leases_end() {
+    let mut sim = Sim::new(3);
+    let leased = with(service("leased", 3, 0), |s| {
+        s.task.on_disconnect = model::spec::OnDisconnect::StopAfter(Duration::from_secs(30));
+    });
+    let global = with(service("agent", 1, 0), |s| s.mode = ServiceMode::Global);
+    deploy(
+        &mut sim,
+        &stack("shop", vec![service("web", 3, 0), leased, global]),
+        2,
+    );
+    for id in [1_u8, 2] {
+        edit_node(&mut sim, id.into(), |node| {
+            node.spec.role = model::object::NodeRole::Manager;
+            node.identity.raft_id = Some(100 + u64::from(id));
+        });
+    }
+    assert_eq!(loss_of(&capacity_for(&sim, "read:*", WORK_MAX), 1), "");
+    sim.node_seen(2, NodeState::Disconnected);
+    let all = capacity_for(&sim, "read:*", WORK_MAX);
+    assert_eq!(
+        [1, 2, 3].map(|id| loss_of(&all, id)),
+        ["leased Quorum -3 0; web Quorum -1 2", "", ""]
+    );
+}
+
+#[test]
+fn a_loss_is_checked_down_or_said_to_be_unchecked() {
+    let mut sim = Sim::new(4);
+    let built = with(service("app", 1, 0), |s| {
+        s.task.container.image = "built:1".into()
+    });
+    deploy(&mut sim, &stack("shop", vec![service("web", 4, 5), built]), 2);
+    sim.node_seen(4, NodeState::Down);
+    sim.run(2);
+    let whole = capacity_for(&sim, "read:*", WORK_MAX);
+    let want = [
+        "web Room -1 2",
+        "web Room -1 2",
+        "app Bound -1 0; web Room -1 2",
+        "Down",
+    ];
+    assert_eq!([1, 2, 3, 4].map(|id| loss_of(&whole, id)), want);
+    assert_eq!(loss_of(&capacity_for(&sim, "read:*", 0), 1), "Unchecked");
+    for work in (0..400).step_by(7) {
+        let all = capacity_for(&sim, "read:*", work);
+        for (id, want) in (1..).zip(want) {
+            assert!(
+                [want, "Unchecked"].contains(&loss_of(&all, id).as_str()),
+                "{work}"
+            );
+        }
+    }
+}
+
+#[test]
+fn the_list_of_one_loss_has_a_bound() {
+    let mut sim = Sim::new(1);
+    let many = (0..LACKS_MAX + 2).map(|number| service(&format!("s{number}"), 1, 0));
+    deploy(&mut sim, &stack("shop", many.collect()), 2);
+    let all = capacity_for(&sim, "read:*", WORK_MAX);
+    let own = all.nodes.iter().find(|own| own.node == NodeId(1)).expect("there");
+    assert!(
+        matches!(&own.loss, LossResult::Checked(lacks) if (lacks.listed.len(), lacks.more) == (LACKS_MAX, 2))
     );
 }

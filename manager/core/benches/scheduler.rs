@@ -5,6 +5,7 @@
 //! four. So `lookups_per_placement` compares the placement of one task with a fixed piece of work, [`lookups`].
 //!
 //! `--only large` measures one large cluster instead, with `--nodes 50000` and `--tasks 5000000`. It needs about 5 GB of memory.
+//! `--only capacity` measures the CPU time of `rswarm capacity` for 100 nodes and 5,000 tasks.
 #![allow(
     clippy::unwrap_used,
     clippy::disallowed_methods,
@@ -15,10 +16,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Instant;
 
+use manager_core::access::Sight;
 use manager_core::admit;
 use manager_core::nodes::node_health::UnregisteredNodes;
+use manager_core::preview::capacity::{LOSSES_WORK_MAX, LossResult, Measurements, capacity};
 use manager_core::problems::{Observed, ProblemTracker};
+use manager_core::volumes::replication::VolumeReports;
 use manager_core::{Dirty, Entry, State, plan};
+use model::access::{Rights, Role};
 use model::ids::IdSource;
 use model::object::{
     Meta, Node, NodeDescription, NodeSpec, NodeStatus, Object, Service, SlotKey, Task, TaskStatus,
@@ -280,10 +285,95 @@ fn large(nodes: u32, tasks: u32) {
     std::mem::forget(state);
 }
 
+/// The CPU time of this thread, in seconds.
+fn cpu_time() -> f64 {
+    let text = std::fs::read_to_string("/proc/thread-self/schedstat").unwrap();
+    text.split_whitespace().next().unwrap().parse::<f64>().unwrap() / 1e9
+}
+
+/// 100 nodes on which 5,000 tasks run. With `is_full`, the tasks leave no memory for another one.
+fn running(replicas: u32, is_full: bool, ids: &mut Counter) -> State {
+    let services = (0..5_000 / replicas).map(|id| {
+        let mut own = (*service(id, false)).clone();
+        let spec = Arc::make_mut(&mut own.spec);
+        spec.mode = ServiceMode::Replicated { replicas };
+        if is_full {
+            spec.task.resources.reservations.memory = Bytes((256 << 30) / 50);
+        }
+        Object::Service(own.into())
+    });
+    let mut state = State::from_objects(1, (0..100).map(node).chain(services).chain([cluster(ids)]));
+    for _ in 0..5 {
+        let next = plan(
+            &state,
+            &Dirty::everything(),
+            &UnregisteredNodes::default(),
+            Timestamp(10),
+            ids,
+        );
+        commit(&mut state, next.txn.actions);
+        let placed = state
+            .tasks()
+            .filter(|task| task.status.state < TaskState::Running);
+        let reports = placed.filter_map(|task| {
+            Some(manager_core::Action::TaskStatus {
+                node: task.node?,
+                task: task.id,
+                status: TaskStatus {
+                    state: TaskState::Running,
+                    ..TaskStatus::new(Timestamp(10))
+                },
+            })
+        });
+        let reports = reports.collect();
+        commit(&mut state, reports);
+    }
+    assert_eq!(state.tasks().filter(|task| task.is_running()).count(), 5_000);
+    state
+}
+
+/// Checks the loss of each of 100 nodes, with services of three sizes, in a cluster with room and in a full one.
+fn losses() {
+    let mut figures = Vec::new();
+    for (replicas, is_full) in [5, 50, 500].into_iter().flat_map(|n| [(n, false), (n, true)]) {
+        let mut ids = Counter(1 << 100);
+        let (state, rights) = (
+            running(replicas, is_full, &mut ids),
+            Rights::everywhere(Role::Admin),
+        );
+        let measured = Measurements {
+            tasks: BTreeMap::new(),
+            disks: BTreeMap::new(),
+            volumes: &VolumeReports::new(Timestamp(10)),
+            image_holders: &|_| None,
+        };
+        let mut times = [(); 5].map(|()| {
+            let (sight, began) = (Sight::new(&state, &rights), cpu_time());
+            let all = capacity(sight, &measured, LOSSES_WORK_MAX, Timestamp(600_000), &mut ids);
+            let took = cpu_time() - began;
+            let is_right =
+                |loss: &LossResult| matches!(loss, LossResult::Checked(lacks) if lacks.listed.is_empty() != is_full);
+            assert_eq!(all.nodes.iter().filter(|own| is_right(&own.loss)).count(), 100);
+            took
+        });
+        times.sort_by(f64::total_cmp);
+        let name = format!(
+            "capacity_{replicas}_replicas{}_s",
+            if is_full { "_full" } else { "" }
+        );
+        println!("{name}: {:.2}", times[2]);
+        figures.push(format!("\"{name}\":{:.3}", times[2]));
+    }
+    println!("{{{}}}", figures.join(","));
+}
+
 fn main() {
     let option = |name: &str| std::env::args().skip_while(|arg| arg != name).nth(1);
     if let Some(part) = option("--only") {
-        assert_eq!(part, "large", "--only knows no other part");
+        if part == "capacity" {
+            return losses();
+        }
+        assert_eq!(part, "large", "--only knows large and capacity");
         let number = |name, default| option(name).map_or(default, |text| text.parse().expect("a number"));
         return large(number("--nodes", 50_000), number("--tasks", 5_000_000));
     }

@@ -60,8 +60,8 @@ secrets: {restic: {file: restic.env}}
 "#;
 
 /// A browser, and the console at which it looks.
-struct Reader<'a> {
-    bed: &'a Bed,
+pub(crate) struct Reader<'a> {
+    pub(crate) bed: &'a Bed,
     browser: Browser,
     origin: String,
 }
@@ -94,7 +94,7 @@ pub(crate) fn a_browser_sees_why_a_task_is_slow(bed: &Bed) -> Outcome {
     visit(bed, &[charts_show_the_effects_of_limits])
 }
 
-fn visit(bed: &Bed, parts: &[Part]) -> Outcome {
+pub(crate) fn visit(bed: &Bed, parts: &[Part]) -> Outcome {
     // On a host, each new container would look like a change of the network to the browser.
     hosts::inside(&bed.hosts.outside(), || {
         let command = bed.host(1).command(&["console", "--no-open", "--port", "0"]);
@@ -112,17 +112,17 @@ fn visit(bed: &Bed, parts: &[Part]) -> Outcome {
 }
 
 impl Reader<'_> {
-    fn open(&self, path: &str) -> Result<&Browser, Failed> {
+    pub(crate) fn open(&self, path: &str) -> Result<&Browser, Failed> {
         self.browser.open(&format!("{}{path}", self.origin))?;
         Ok(&self.browser)
     }
 
-    fn lacks(&self, selector: &str, part: &str) -> Outcome {
+    pub(crate) fn lacks(&self, selector: &str, part: &str) -> Outcome {
         let script = format!("$({selector:?}) && !text({selector:?}).includes({part:?})");
         self.browser.wait(&script)
     }
 
-    fn deploy(&self, stack: &str, text: &str, flags: &str) -> Outcome {
+    pub(crate) fn deploy(&self, stack: &str, text: &str, flags: &str) -> Outcome {
         let file = self.bed.hosts.dir().join(format!("{stack}.yml"));
         fs::write(&file, text)?;
         let line = format!("stack deploy {flags} -c {} {stack}", file.display());
@@ -130,7 +130,7 @@ impl Reader<'_> {
     }
 
     /// Opens a page on the port for users, as a new person with this grant.
-    fn open_as(&self, name: &str, grant: &str, path: &str) -> Result<&Browser, Failed> {
+    pub(crate) fn open_as(&self, name: &str, grant: &str, path: &str) -> Result<&Browser, Failed> {
         let host = self.bed.host(1).address();
         self.bed.ok(1, &format!("swarm update --api-host {host}"))?;
         let invitation = self.bed.ok(1, &format!("user invite {name} --grant '{grant}'"))?;

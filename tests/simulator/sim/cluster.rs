@@ -49,6 +49,8 @@ pub struct Cluster {
     pub flaw: Option<VolumeFlaw>,
     /// Whether the steps of that upkeep may fail or crash, and its messages be late.
     pub has_volume_faults: bool,
+    /// Whether other tasks may take the room on the node of a standby. The leader notices that only with the next sync.
+    pub is_crowded: bool,
     /// What really happened to the contents of volumes.
     pub ledger: VolumeLedger,
     /// What the leader has in memory about volumes.
@@ -136,6 +138,7 @@ impl Cluster {
             plant: None,
             flaw: None,
             has_volume_faults: false,
+            is_crowded: false,
             ledger: VolumeLedger::default(),
             upkeep: UpkeepLead::new(Timestamp(0)),
             result_flaw: None,

@@ -6,6 +6,7 @@ pub mod heal;
 pub mod host;
 pub mod lead;
 pub mod log;
+pub mod losses;
 pub mod manager;
 pub mod members;
 pub mod operator;

@@ -33,9 +33,10 @@ pub fn satisfies(node: &Node, constraints: &[String]) -> bool {
         let found = match (key, node.spec.role) {
             ("node.role", NodeRole::Worker) => Some("worker"),
             ("node.role", NodeRole::Manager) => Some("manager"),
+            ("node.hostname", _) => Some(node.description.hostname.as_str()),
             _ => {
                 let label = (key.strip_prefix("node.labels."))
-                    .expect("the simulation has constraints only on roles and labels");
+                    .expect("the simulation has constraints only on roles, host names and labels");
                 node.spec.labels.get(label).map(String::as_str)
             }
         };

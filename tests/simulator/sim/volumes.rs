@@ -6,7 +6,7 @@ pub mod leader;
 pub mod ledger;
 mod rest;
 mod steps;
-mod workload;
+pub(super) mod workload;
 
 use std::time::Duration;
 

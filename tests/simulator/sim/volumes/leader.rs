@@ -211,7 +211,7 @@ impl Cluster {
     pub(in crate::sim) fn upkeep_is_settled(&mut self) -> Result<(), String> {
         let now = self.managers.log_now(self.now);
         let again = replication::plan(&self.state, &mut self.upkeep.reports.clone(), now);
-        if !again.txn.actions.is_empty() {
+        if !again.txn.actions.is_empty() && !self.is_crowded {
             return Err(format!(
                 "plan_is_settled: the leader had nothing left to do for volumes, but a new plan has {:?}",
                 again.txn.actions

@@ -17,7 +17,7 @@ use crate::sim::workload::{base, give_to_companions};
 
 /// The volumes that the database writes to together.
 const GROUP: [&str; 2] = ["rows", "wal"];
-const STANDBY: &str = "standby.interval=10s,standby.max_loss=20s";
+pub(in crate::sim) const STANDBY: &str = "standby.interval=10s,standby.max_loss=20s";
 const BACKUP: &str = "backup.to=/backups,backup.secret=key";
 
 fn pairs(settings: &str) -> impl Iterator<Item = (String, String)> {
@@ -27,7 +27,7 @@ fn pairs(settings: &str) -> impl Iterator<Item = (String, String)> {
         .map(|(key, value)| (key.to_owned(), value.to_owned()))
 }
 
-fn service(name: &str, volumes: &[&str], settings: &str, read_only: bool) -> ServiceSpec {
+pub(in crate::sim) fn service(name: &str, volumes: &[&str], settings: &str, read_only: bool) -> ServiceSpec {
     let mut spec = base(name, "a");
     spec.task.on_disconnect = OnDisconnect::StopAfter(STOP_AFTER);
     spec.task.restart.delay = Duration::from_secs(1);
