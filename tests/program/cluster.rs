@@ -32,6 +32,8 @@ mod console_facts;
 mod console_forms;
 #[path = "cluster/console_pages.rs"]
 mod console_pages;
+#[path = "cluster/console_reboots.rs"]
+mod console_reboots;
 #[path = "cluster/console_sessions.rs"]
 mod console_sessions;
 #[path = "cluster/container_names.rs"]
@@ -241,6 +243,11 @@ const ALL: &[(&str, Start, Scenario)] = &[
         "forms of the console keep their text and act once",
         Start::Cluster(1, 0),
         console_forms::forms_keep_their_text_and_act_once,
+    ),
+    (
+        "the console begins, shows and cancels a round of reboots",
+        Start::Hosts(2),
+        console_reboots::a_round_is_begun_watched_and_cancelled,
     ),
     (
         "a page of the console follows its cluster",

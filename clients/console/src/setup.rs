@@ -1,4 +1,4 @@
-//! The forms that give a stack what it needs: the content of a secret or config, a registry login, a repository, and notifications.
+//! The forms with pages of their own: the content of a secret or config, a registry login, a repository, notifications, and reboots.
 //!
 //! Their fields may have passwords, so only the body of a POST request carries them, and no answer repeats a password.
 
@@ -6,6 +6,7 @@ mod files;
 mod follow;
 mod login;
 mod notify;
+mod reboots;
 
 use axum::Router;
 use axum::http::StatusCode;
@@ -24,6 +25,7 @@ use crate::visit::Visit;
 pub(crate) fn routes() -> Router {
     files::routes()
         .merge(notify::routes())
+        .merge(reboots::routes())
         .route("/follow", get(follow::show).post(follow::save))
         .route("/registry-login", get(login::show).post(login::save))
 }

@@ -18,6 +18,7 @@ pub(crate) mod paging;
 pub(crate) mod parts;
 pub(crate) mod problems;
 pub(crate) mod quota;
+pub(crate) mod reboots;
 pub(crate) mod resources;
 pub(crate) mod revisions;
 pub(crate) mod rollout;

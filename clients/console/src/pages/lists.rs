@@ -86,7 +86,9 @@ pub(super) async fn nodes(visit: Visit, query: PageQuery) -> Response {
             "No nodes to show",
             html! { p { "Your role does not include the nodes." } },
         );
-        Ok(lists::page("Nodes", &query, &list, node::list(&list.rows), none))
+        let mut parts = lists::page("Nodes", &query, &list, node::list(&list.rows), none);
+        parts.insert(1, ("reboots", view::reboots::toolbar()));
+        Ok(parts)
     })
     .await
 }

@@ -402,6 +402,7 @@ pub(crate) fn of_node(node: &Node, rights: &Rights) -> Markup {
             .actions {
                 @if node.spec.availability != Availability::Active { (button(PageAction::Activate)) }
                 @if node.spec.availability != Availability::Drain { (button(PageAction::Drain)) }
+                a.button #reboot href={ "/reboots/begin?node=" (node.id) } { "Reboot" }
             }
         }
     }
