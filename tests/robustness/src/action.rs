@@ -21,6 +21,10 @@ pub(crate) struct Action {
     pub(crate) workload: Option<Workload>,
     pub(crate) place: Place,
     pub(crate) harm: Harm,
+    /// Whether that harm comes to each host in turn.
+    pub(crate) harms_all_hosts: bool,
+    /// Whether it may move the replicas of any service. No request fails for that.
+    pub(crate) evens_out: bool,
     /// The durations of a fault, in seconds. A step has none.
     pub(crate) lasts: &'static [u32],
     /// Whether it needs a round of its own, because other events would disturb its steps or its checks.
@@ -38,6 +42,8 @@ impl Action {
         workload: None,
         place: Place::Manager,
         harm: Harm::None,
+        harms_all_hosts: false,
+        evens_out: false,
         lasts: &[],
         is_solitary: false,
         commands: &[],
@@ -163,7 +169,7 @@ impl Round<'_> {
         is_split
             || self
                 .with(&[Harm::Drain, Harm::Host])
-                .any(|planned| planned.host.number == host)
+                .any(|planned| planned.host.number == host || planned.action.harms_all_hosts)
     }
 
     /// Whether the processes of some host may be stopped or replaced.
@@ -177,6 +183,19 @@ impl Round<'_> {
         self.may_lose_tasks_of(host)
             || self.names(service, &[Harm::Rollout, Harm::Outage])
             || (service.keeps == Keeps::FencedRows && self.troubles() > 0)
+            || self.may_spread(service, host)
+    }
+
+    /// Whether a replica may leave this host for an even spread: by a command, or because no other host has one and a node arrives.
+    fn may_spread(&self, service: &Service, host: u8) -> bool {
+        let replicas = || {
+            self.servers
+                .iter()
+                .filter(|server| server.service == service.name)
+        };
+        replicas().count() > 1
+            && (self.events.iter().any(|planned| planned.action.evens_out)
+                || replicas().all(|server| server.host == host || self.harms_tasks_of(server.host)))
     }
 
     /// Whether a client of this service may be turned away at the host `door`; absent: at an address that any host may have. The trouble

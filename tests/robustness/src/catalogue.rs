@@ -6,6 +6,7 @@ use crate::{faults, steps};
 
 const TABLES: &[&[Action]] = &[
     steps::cluster::STEPS,
+    steps::fleet::STEPS,
     steps::floating::STEPS,
     steps::web::STEPS,
     steps::routes::STEPS,

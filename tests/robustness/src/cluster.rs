@@ -140,7 +140,11 @@ impl Cluster {
     /// Starts a daemon, and waits only for a late link.
     pub(crate) fn boot(&self, host: &Host) -> Outcome {
         let socket = host.dir().join("docker.sock");
-        host.boot_with(&[("RSWARM_DOCKER_SOCKET", &socket.to_string_lossy())])?;
+        let reboot = format!("touch '{}'", reboot_order(host).display());
+        host.boot_with(&[
+            ("RSWARM_DOCKER_SOCKET", &socket.to_string_lossy()),
+            ("RSWARM_REBOOT_COMMAND", &reboot),
+        ])?;
         self.kinds.finish_boot(host)
     }
 
@@ -243,6 +247,11 @@ impl Cluster {
         host.kill();
         self.disks.drop_unsynced(host, || Ok(self.hosts.cut_power(host)?))
     }
+}
+
+/// The file that the reboot command of a host creates. A step then switches the host off and on.
+pub(crate) fn reboot_order(host: &Host) -> PathBuf {
+    host.dir().join("reboot-order")
 }
 
 /// Makes a program the `rswarm` of a host, for commands and for the next daemon.

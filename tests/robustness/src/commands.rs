@@ -10,7 +10,7 @@ use crate::catalogue;
 #[rustfmt::skip]
 const EXCUSED: &[(&str, &[&str])] = &[
     ("It changes nothing in a cluster.", &[
-        "doctor", "info", "version", "completion", "inspect", "events", "audit", "search", "migrate swarm", "console",
+        "doctor", "info", "version", "completion", "inspect", "audit", "search", "migrate swarm", "console",
         "ps", "wait", "logs", "diff", "export", "port", "stats", "top", "images", "history", "save",
         "service ls", "service ps", "service inspect", "service history", "service diff", "service why", "service runs",
         "stack config", "stack diff", "stack history", "stack plan", "stack ls", "stack ps", "stack services",

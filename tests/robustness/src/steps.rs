@@ -3,6 +3,7 @@
 pub(crate) mod chart;
 pub(crate) mod cluster;
 pub(crate) mod compose;
+pub(crate) mod fleet;
 pub(crate) mod floating;
 pub(crate) mod follow;
 pub(crate) mod ledger;

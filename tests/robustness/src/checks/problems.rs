@@ -39,7 +39,7 @@ const FADING: &[&str] = &[
 #[rustfmt::skip]
 const LASTING: &[&str] = &[
     "job_failed", "rollout_failed", "follow_failed", "backup_failed", "backup_not_proven", "standby_damaged", "copy_diverged",
-    "protection_ineffective", "writes_lost", "pause_near_limit",
+    "protection_ineffective", "writes_lost", "pause_near_limit", "replicas_share_node",
 ];
 
 /// Calls `rswarm status` while a client fails or the quorum is lost. A calm cluster gets no further load.
