@@ -108,6 +108,7 @@ mod notify {
 mod orchestrate {
     mod attempts_tests;
     mod dependencies_tests;
+    mod even_out_tests;
     mod job_tests;
     mod life_tests;
     mod lost_tests;

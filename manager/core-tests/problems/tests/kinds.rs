@@ -1120,6 +1120,35 @@ fn a_standby_has_no_closed_port_while_another_task_listens() {
 }
 
 #[test]
+fn replicas_that_share_a_node_are_named_unless_their_spec_asks_for_that() {
+    use model::spec::{PlacementStrategy, Rebalance};
+    fn spec(service: &mut Service) -> &mut ServiceSpec {
+        two(service);
+        Arc::make_mut(&mut service.spec)
+    }
+    type Row = (fn(&mut Service), Option<&'static str>);
+    #[rustfmt::skip]
+    let rows: [Row; 4] = [
+        (two, Some("rswarm service rebalance shop_web")),
+        (|s| spec(s).is_confined = true, Some("rswarm swarm join-token worker")),
+        (|s| spec(s).rebalance = Rebalance::Never, None),
+        (|s| spec(s).task.placement.strategy = PlacementStrategy::Binpack, None),
+    ];
+    for (edit, command) in rows {
+        let mut watch = Watch::new();
+        for id in [1, 3].map(NodeId) {
+            let mut manager = Node::clone(watch.state.node(id).unwrap());
+            manager.spec.role = NodeRole::Manager;
+            watch.put(Object::Node(manager.into()));
+        }
+        crowded(&mut watch, edit);
+        watch.after(5);
+        let found = watch.list.iter().find(|p| p.kind == K::ReplicasShareNode);
+        assert_eq!(found.map(|p| p.command.as_str()), command);
+    }
+}
+
+#[test]
 fn members_may_share_a_node_while_too_few_nodes_fit() {
     let mut watch = Watch::new();
     members(&mut watch, [1, 1, 3]);

@@ -298,6 +298,7 @@ pub(crate) const OURS: &[(&str, Change)] = &[
         }];
     }),
     ("rebalancing", |s| s.rebalance = Rebalance::OnJoin),
+    ("no rebalancing", |s| s.rebalance = Rebalance::Never),
     ("a schedule", |s| {
         s.mode = ServiceMode::GlobalJob;
         s.task.restart.condition = RestartCondition::OnFailure;
