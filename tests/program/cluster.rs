@@ -36,6 +36,8 @@ mod console_pages;
 mod console_reboots;
 #[path = "cluster/console_sessions.rs"]
 mod console_sessions;
+#[path = "cluster/console_times.rs"]
+mod console_times;
 #[path = "cluster/container_names.rs"]
 mod container_names;
 #[path = "cluster/copied_folders.rs"]
@@ -158,6 +160,8 @@ mod stalls;
 mod strain;
 #[path = "cluster/testapp.rs"]
 mod testapp;
+#[path = "cluster/timeline.rs"]
+mod timeline;
 #[path = "cluster/traefik.rs"]
 mod traefik;
 #[path = "cluster/traffic.rs"]
@@ -238,6 +242,21 @@ const ALL: &[(&str, Start, Scenario)] = &[
         "a browser sees the way back",
         Start::Cluster(1, 0),
         console_facts::a_browser_sees_the_way_back,
+    ),
+    (
+        "a browser in another zone reads logs and events",
+        Start::Cluster(1, 1),
+        console_times::a_browser_in_another_zone_reads_logs_and_events,
+    ),
+    (
+        "a followed timeline includes a new node",
+        Start::Hosts(2),
+        timeline::a_followed_timeline_includes_a_new_node,
+    ),
+    (
+        "a timeline tells the story of a night",
+        Start::Cluster(3, 0),
+        timeline::a_timeline_tells_the_story_of_a_night,
     ),
     (
         "forms of the console keep their text and act once",
