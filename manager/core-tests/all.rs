@@ -135,6 +135,10 @@ mod problems {
     mod tests;
 }
 
+mod reboots {
+    mod tests;
+}
+
 mod results {
     mod moment_tests;
     mod tests;

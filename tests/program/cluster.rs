@@ -126,6 +126,8 @@ mod project;
 mod project_hooks;
 #[path = "cluster/quickstart.rs"]
 mod quickstart;
+#[path = "cluster/reboots.rs"]
+mod reboots;
 #[path = "cluster/recovery.rs"]
 mod recovery;
 #[path = "cluster/registry.rs"]
@@ -262,6 +264,11 @@ const ALL: &[(&str, Start, Scenario)] = &[
         "forms of the console keep their text and act once",
         Start::Cluster(1, 0),
         console_forms::forms_keep_their_text_and_act_once,
+    ),
+    (
+        "a round reboots each host once",
+        Start::Hosts(2),
+        reboots::a_round_reboots_each_host_once,
     ),
     (
         "the console begins, shows and cancels a round of reboots",

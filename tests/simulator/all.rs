@@ -7,6 +7,7 @@ mod manual;
 mod members;
 mod pairs;
 mod planted;
+mod reboots;
 mod releases;
 mod scenario;
 mod seeds;

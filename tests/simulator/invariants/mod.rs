@@ -191,8 +191,11 @@ const MOMENT: &[Property<Cluster>] = &[
 /// Whether a task must leave its node, because the node is drained or does not satisfy the constraints of the task any
 /// more.
 pub fn must_leave(state: &State, node: NodeId, task: &Task) -> bool {
+    let turn = state.reboot_round().and_then(|round| round.present());
+    let emptying = turn.filter(|(turn, _)| turn.phase == model::object::RebootPhase::Emptying);
     state.node(node).is_some_and(|n| {
         n.spec.availability == Availability::Drain
+            || emptying.is_some_and(|(_, notes)| notes.leaving_tasks.contains(&task.id))
             || !operator::satisfies(n, &task.spec.placement.constraints)
     })
 }

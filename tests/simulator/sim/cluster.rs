@@ -16,6 +16,7 @@ use super::host::Host;
 use super::log::Source;
 use super::manager::Managers;
 use super::operator::Commands;
+use super::reboots::RebootLedger;
 use super::results::{ResultFlaw, ResultLedger};
 use super::rng::Rng;
 use super::session::Flight;
@@ -59,6 +60,8 @@ pub struct Cluster {
     pub result_flaw: Option<ResultFlaw>,
     /// The facts against which these results are checked.
     pub results: ResultLedger,
+    /// What the hosts have done for rounds of reboots.
+    pub reboots: RebootLedger,
     /// Configured time between two heartbeats. Zero means the default of a cluster.
     pub heartbeat: Duration,
     /// The managers of the cluster, and their common log.
@@ -143,6 +146,7 @@ impl Cluster {
             upkeep: UpkeepLead::new(Timestamp(0)),
             result_flaw: None,
             results: ResultLedger::default(),
+            reboots: RebootLedger::default(),
             heartbeat: Duration::ZERO,
             managers: Managers::default(),
             hosts: BTreeMap::new(),
@@ -331,6 +335,7 @@ impl Cluster {
         self.agents()?;
         self.volumes(time)?;
         self.health()?;
+        self.drive_reboots()?;
         self.lead()?;
         self.decide_results()?;
         let problem = invariants::check_moment(self);

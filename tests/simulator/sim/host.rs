@@ -37,6 +37,8 @@ const KILL: u64 = 200;
 pub struct Host {
     /// Whether the machine has power.
     pub up: bool,
+    /// How often the machine has lost its power. It stands for the boot ID.
+    pub boots: u64,
     /// Whether the host receives messages of the managers.
     pub hears: bool,
     /// Whether the managers receive messages of the host.
@@ -112,6 +114,7 @@ impl Host {
 
     /// Simulates a power loss of the machine: all processes end, and the files stay.
     pub fn reboot(&mut self, now: Timestamp) {
+        self.boots += 1;
         self.restart(now);
         (self.paused_until, self.daemon_away_until) = (None, None);
         self.contact = self.contact.min(now);

@@ -11,6 +11,7 @@ pub mod manager;
 pub mod members;
 pub mod operator;
 pub mod pairs;
+pub mod reboots;
 pub mod releases;
 pub mod results;
 pub mod rng;

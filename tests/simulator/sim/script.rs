@@ -131,6 +131,12 @@ fn run(cluster: &mut Cluster, command: &str) -> Result<String, String> {
                 drop(n.labels.insert(key.into(), value.into()))
             });
         }
+        "reboot" if first == "all" => {
+            cluster.allow_reboots()?;
+            let made = cluster.round_of_all();
+            return ask(cluster, made);
+        }
+        "round" => return Ok(cluster.describe_round()),
         "cut" => link(cluster, first, false, false)?,
         "cut-in" => link(cluster, first, false, true)?,
         "cut-out" => link(cluster, first, true, false)?,

@@ -213,10 +213,11 @@ impl Cluster {
             arrived_at: None,
             ..n.status.clone()
         });
-        if known.as_ref() != Some(&NodeStatus::ready()) {
+        let description = self.description_after_boot(node);
+        if known.as_ref() != Some(&NodeStatus::ready()) || description.is_some() {
             let action = Action::NodeSeen {
                 node,
-                description: None,
+                description,
                 status: NodeStatus::ready(),
             };
             let txn = Txn {

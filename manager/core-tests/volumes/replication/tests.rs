@@ -5,6 +5,7 @@ mod handovers;
 mod losses;
 mod paths;
 mod protection;
+mod reboots;
 mod recovery;
 mod removals;
 mod verification;
