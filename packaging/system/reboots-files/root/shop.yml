@@ -21,8 +21,8 @@ services:
       ETCD_INITIAL_ADVERTISE_PEER_URLS: "http://etcd-{{.Task.Slot}}:2380"
       ETCD_INITIAL_CLUSTER: etcd-1=http://etcd-1:2380,etcd-2=http://etcd-2:2380,etcd-3=http://etcd-3:2380
       ETCD_PRE_VOTE: "true"
-      ETCD_HEARTBEAT_INTERVAL: "500"
-      ETCD_ELECTION_TIMEOUT: "5000"
+      ETCD_HEARTBEAT_INTERVAL: "300"
+      ETCD_ELECTION_TIMEOUT: "3000"
     healthcheck: {<<: *check, http: 2379/health}
     # The client asks each member by itself.
     ports: [{published: 2379, target: 2379, mode: host}]
