@@ -101,7 +101,7 @@ impl Sim {
         self.state.node(NodeId(id)).unwrap().spec.availability
     }
 
-    fn round_wait(&self) -> String {
+    pub(crate) fn round_wait(&self) -> String {
         let wait = reboots::waits_for(&self.state, &RebootFacts::default(), self.now);
         wait.map(|wait| wait.reason).unwrap_or_default()
     }
@@ -243,6 +243,7 @@ fn a_round_is_refused_before_it_changes_anything() {
         (&[], |_| (), "name at least one node"),
         (&[1, 7], |_| (), "n7"),
         (&[1, 2], |sim| sim.node_seen(2, NodeState::Down), "n2 is not ready"),
+        (&[1, 2], |sim| sim.node_spec(2, |own| own.availability = Availability::Pause), "n2 is paused"),
         (&[1, 2], |sim| sim.edit_node(2, |n| n.description.can_reboot = false), "RSWARM_REBOOT_COMMAND"),
         (&[2], |sim| {
             edit_cluster(sim, |own| own.converted_at = Some(model::Timestamp(1)));
@@ -318,24 +319,18 @@ fn without_a_quorum_the_services_with_a_lease_are_down() {
 }
 
 #[test]
-fn a_paused_or_drained_node_stays_so() {
-    for (web, availability, node) in [
-        (with_local_files(), Availability::Pause, 1),
-        (spec("a", 1), Availability::Pause, 2),
-        (spec("a", 1), Availability::Drain, 2),
-    ] {
-        let mut sim = cluster(2, web);
-        assert_eq!(sim.places(), [1]);
-        sim.node_spec(1, |own| own.availability = availability);
-        let before = sim.state.node(NodeId(1)).unwrap().spec.clone();
-        sim.run(1);
-        sim.begin_round(&[1]);
-        sim.finish_round();
-        assert_eq!(
-            (&sim.state.node(NodeId(1)).unwrap().spec, sim.places()),
-            (&before, vec![node])
-        );
-    }
+fn a_drained_node_stays_so() {
+    let mut sim = cluster(2, spec("a", 1));
+    assert_eq!(sim.places(), [1]);
+    sim.node_spec(1, |own| own.availability = Availability::Drain);
+    let before = sim.state.node(NodeId(1)).unwrap().spec.clone();
+    sim.run(1);
+    sim.begin_round(&[1]);
+    sim.finish_round();
+    assert_eq!(
+        (&sim.state.node(NodeId(1)).unwrap().spec, sim.places()),
+        (&before, vec![2])
+    );
 }
 
 #[test]
@@ -403,11 +398,9 @@ fn an_operator_changes_the_labels_of_a_node_in_its_turn_but_not_its_availability
     });
     assert_eq!(sim.state.node(NodeId(1)).unwrap().spec.drain, known.drain);
     sim.node_spec(2, |own| own.availability = Availability::Pause);
+    sim.run_round_until(|sim| sim.round_wait().contains("n2 is paused"));
+    sim.node_spec(2, |own| own.availability = Availability::Active);
     sim.finish_round();
-    assert_eq!(
-        [1, 2].map(|id| sim.availability(id)),
-        [Availability::Active, Availability::Pause]
-    );
 }
 
 #[test]
@@ -465,6 +458,26 @@ fn a_host_that_never_returns_holds_its_tasks_until_the_round_fails() {
     });
     sim.run(5);
     assert_eq!(sim.places(), [2]);
+}
+
+#[test]
+fn a_host_that_must_not_reboot_after_all_gets_its_stopped_tasks_back_soon() {
+    let mut sim = cluster(3, with_local_files());
+    for id in [1, 2] {
+        sim.edit_node(id, |node| node.spec.role = NodeRole::Manager);
+    }
+    sim.begin_round(&[1]);
+    sim.run_round_until(|sim| sim.turn_phase(1) == RebootPhase::Stopping);
+    sim.node_seen(2, NodeState::Down);
+    sim.run_round_until(|sim| sim.round_wait().contains("no quorum"));
+    assert!(sim.places().is_empty());
+    sim.now = sim.round().stepped_at() + reboots::STOPPED_PATIENCE;
+    sim.step_round();
+    sim.run(5);
+    assert_eq!(
+        (sim.round().outcome, sim.places()),
+        (RebootOutcome::Failed, vec![1])
+    );
 }
 
 #[test]

@@ -17,5 +17,5 @@ mod waits;
 pub use admission::{RebootChoice, RoundPreview, begin, cancel, preview};
 pub use outages::Outage;
 pub(crate) use steps::end_by_restore;
-pub use steps::{PATIENCE, plan, summary};
-pub use waits::{MONITOR, RebootFacts, RoundWait, waits_for};
+pub use steps::{plan, summary};
+pub use waits::{MONITOR, PATIENCE, RebootFacts, RoundWait, STOPPED_PATIENCE, waits_for};

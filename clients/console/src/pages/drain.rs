@@ -10,12 +10,21 @@ use crate::error::PageError;
 use crate::view::drain::{DrainProgress, card};
 use crate::visit::Visit;
 
-/// The card of a drained node; empty for other nodes.
+/// The card of a node that an operator has drained; empty for other nodes.
 pub(super) async fn of(visit: &Visit, node: &Node) -> Result<Markup, PageError> {
     let (daemon, id) = (&visit.daemon, node.id.to_string());
     let Some(left) = drain::tasks_left(daemon, node).await? else {
         return Ok(html! {});
     };
+    // A round of reboots drains a node too, but tasks and volumes wait for that one.
+    let cluster = daemon.cluster().await?;
+    let round = cluster.reboots.as_ref().filter(|round| round.is_running());
+    if round
+        .and_then(|round| round.turn_of(node.id))
+        .is_some_and(|turn| turn.phase.closes_node())
+    {
+        return Ok(html! {});
+    }
     // The volumes come after the tasks, because the last step of a move follows the end of its tasks.
     let all = optional(daemon, client::stack::cluster_volumes(daemon)).await;
     let reasons = async { Ok::<_, ()>(drain::why_tasks_stay(daemon, &left).await) };

@@ -92,6 +92,7 @@ pub(crate) fn begin_form(node: &str, preview: &RebootNodesReply) -> Markup {
             (notice(Tone::Warn, "These services will be down for a reboot."))
             (table(&["Service", "Down with", "Reason"], outages))
         }
+        p.muted { "Containers without a service stop with their host, and follow their restart policy." }
         @for warning in &preview.warnings { (notice(Tone::Warn, sentence(warning))) }
         @if node.is_empty() {
             input type="hidden" name="all" value="on";

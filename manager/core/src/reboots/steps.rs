@@ -12,13 +12,13 @@ use model::units::format_duration;
 use model::{NodeId, Timestamp};
 
 use super::departures::Departures;
-use super::waits::{RebootFacts, has_never_failed, is_settled, next_turn, ready_slots, trouble, waits_for};
+use super::waits::{
+    RebootFacts, has_never_failed, is_settled, next_turn, patience, ready_slots, trouble, waits_for,
+};
 use crate::orchestrate::even_out;
 use crate::state::{Scratch, State};
 use crate::txn::Txn;
 
-/// A round fails when one step has waited for so long.
-pub const PATIENCE: Duration = Duration::from_secs(3600);
 /// Time for which slots still wait for their node after a round has ended early. The scheduler places their tasks at once, unless the
 /// leader changes.
 const HELD_AFTER_END: Duration = Duration::from_secs(60);
@@ -35,10 +35,11 @@ pub fn plan(state: &State, facts: &RebootFacts, now: Timestamp) -> Txn {
     } else if let Some(reason) = failed_command(state, &round, facts) {
         end(&mut scratch, &mut round, (RebootOutcome::Failed, reason), now);
     } else {
+        let patience = patience(state, &round, now);
         match waits_for(state, facts, now) {
             None => advance(&mut scratch, &mut round, facts, now),
-            Some(wait) if now.since(round.stepped_at()) >= PATIENCE => {
-                let reason = format!("after {}, {}", format_duration(PATIENCE), wait.reason);
+            Some(wait) if now.since(round.stepped_at()) >= patience => {
+                let reason = format!("after {}, {}", format_duration(patience), wait.reason);
                 end(&mut scratch, &mut round, (RebootOutcome::Failed, reason), now);
             }
             Some(_) => watch_node(state, &mut round, facts, now),

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use model::object::{
     Availability, Node, NodeRole, NodeState, Object, RebootFailure, RebootPhase, RebootRound, RebootTurn,
-    Service, Task, TurnNotes,
+    Service, Task, TurnNotes, WorkKind,
 };
 use model::units::format_duration;
 use model::{NodeId, Timestamp};
@@ -19,6 +19,10 @@ use crate::state::volumes::{host_name, is_failed_move, tasks_on_node_with};
 use crate::state::{Scratch, State, is_stranded};
 use crate::upgrade::runs_older_program;
 
+/// A round fails when one step has waited for so long.
+pub const PATIENCE: Duration = Duration::from_secs(3600);
+/// The same for a host whose tasks have stopped, but that must not reboot. Its services are down meanwhile.
+pub const STOPPED_PATIENCE: Duration = Duration::from_secs(300);
 /// Time for which a node and its tasks must have worked before the next turn begins.
 pub const MONITOR: Duration = Duration::from_secs(10);
 /// Time in which a load balancer notices that the health path of a drained node fails.
@@ -69,6 +73,16 @@ pub fn waits_for(state: &State, facts: &RebootFacts, now: Timestamp) -> Option<R
     })
 }
 
+/// The time after its last step at which a round that still waits fails.
+pub(super) fn patience(state: &State, round: &RebootRound, now: Timestamp) -> Duration {
+    match round.present() {
+        Some((turn, _)) if turn.phase == RebootPhase::Stopping && unstopped(state, turn, now).is_none() => {
+            STOPPED_PATIENCE
+        }
+        Some(_) | None => PATIENCE,
+    }
+}
+
 /// The place of a node in the order of the turns: workers, managers, the leader.
 pub(super) fn rank(node: &Node, facts: &RebootFacts) -> (bool, bool) {
     (node.spec.role == NodeRole::Manager, facts.leader == Some(node.id))
@@ -98,9 +112,13 @@ fn of_turn(
     match turn.phase {
         RebootPhase::Emptying => obstacle(state, node?, facts)
             .or_else(|| unmoved_task(state, notes))
+            .or_else(|| refusal_to_stop(state, node?, now))
             .or_else(|| unmoved_volume(state, notes))
-            .or_else(|| refusal_to_stop(state, node?, now)),
-        RebootPhase::Stopping => obstacle(state, node?, facts).or_else(|| unstopped(state, turn, now)),
+            .or_else(|| running_backup(state, notes.node)),
+        RebootPhase::Stopping => {
+            let node = node?;
+            unstopped(state, turn, now).or_else(|| obstacle(state, node, facts))
+        }
         RebootPhase::Rebooting => {
             let (node, host) = (node?, &turn.hostname);
             let is_old = node.description.boot_id == notes.boot_id;
@@ -125,6 +143,11 @@ pub(super) fn obstacle(state: &State, node: &Node, facts: &RebootFacts) -> Optio
     if node.status.state != NodeState::Ready {
         return Some(format!(
             "{host} is not ready: start its daemon, or leave the node out"
+        ));
+    }
+    if node.spec.availability == Availability::Pause && !state.is_closed_for_reboot(node.id) {
+        return Some(format!(
+            "{host} is paused, so its tasks could not return: activate or drain it, or leave it out"
         ));
     }
     if runs_older_program(state, node) {
@@ -200,6 +223,15 @@ fn unmoved_volume(state: &State, notes: &TurnNotes) -> Option<String> {
         Some(last) => format!("volume {} has failed to move: {:.300}", volume.name, last.error),
         None => format!("volume {} moves", volume.name),
     })
+}
+
+/// A backup that the reboot of a node would end.
+fn running_backup(state: &State, node: NodeId) -> Option<String> {
+    let volume = state.volumes_with_replication().find(|volume| {
+        let mut orders = volume.upkeep.orders.iter();
+        orders.any(|order| order.kind == WorkKind::Backup && order.node.or(volume.home) == Some(node))
+    })?;
+    Some(format!("the backup of volume {} has not ended", volume.name))
 }
 
 /// Why the remaining tasks of a node must not stop now. They stop together, so the tasks of one service count as one stop.

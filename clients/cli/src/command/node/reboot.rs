@@ -110,6 +110,7 @@ fn announce(reply: &RebootNodesReply) {
             .map(|own| vec![own.service.clone(), own.hostnames.join(", "), own.reason.clone()]);
         render::table(std::iter::once(titles).chain(rows).collect(), false);
     }
+    render::line("Containers without a service stop with their host, and follow their restart policy.");
     reply.warnings.iter().for_each(|text| render::warn(text));
 }
 

@@ -1,9 +1,11 @@
 //! Volumes with standbys in a round of reboots.
 
 use manager_core::reboots::{self, RebootChoice, RebootFacts};
-use model::object::{RebootOutcome, WorkKind};
+use model::object::{RebootOutcome, RebootPhase, WorkKind};
+use model::spec::{Dependency, RestartCondition, ServiceMode};
 
-use super::{Hosts, database, on};
+use super::{Hosts, assert_has, database, on};
+use crate::volumes::tests::service;
 
 const AUTO: &str = "standby.copies=1,standby.failover=auto";
 
@@ -62,6 +64,44 @@ fn a_volume_with_a_standby_leaves_for_a_node_that_has_no_reboot_ahead() {
             );
         }
     }
+}
+
+#[test]
+fn a_database_stays_while_its_migration_runs() {
+    let mut hosts = Hosts::with(2, database(AUTO));
+    hosts.allow_reboots();
+    let mut job = on(service("job", 1, &[]), "n2");
+    job.mode = ServiceMode::ReplicatedJob {
+        completions: 1,
+        max_concurrent: 0,
+    };
+    job.task.restart.condition = RestartCondition::None;
+    job.task.depends_on = vec![Dependency {
+        service: "web".into(),
+        ..Dependency::default()
+    }];
+    hosts.add(job);
+    hosts.steps(8);
+    let first = hosts.running()[0].id;
+    hosts.begin_round(&[1]);
+    hosts.step_round();
+    hosts.steps(20);
+    assert_eq!((hosts.home(), hosts.running()[0].id), (1, first));
+    assert_has(&hosts.round_wait(), "serves an attempt of job job");
+}
+
+#[test]
+fn a_turn_waits_for_the_backup_on_its_host() {
+    let mut hosts = Hosts::with(2, database("backup.to=/backups,backup.secret=key"));
+    hosts.allow_reboots();
+    hosts.steps(4);
+    hosts.begin_round(&[1]);
+    hosts.step_round();
+    hosts.command(|group| group.order_backup_by_hand()).unwrap();
+    assert_has(&hosts.round_wait(), "the backup of volume data");
+    hosts.steps(4);
+    hosts.step_round();
+    assert_eq!(hosts.turn_phase(1), RebootPhase::Stopping);
 }
 
 #[test]

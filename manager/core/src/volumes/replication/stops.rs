@@ -1,5 +1,5 @@
 //! Asks the budgets of services whether a move may stop the tasks of a group. These tasks stop together, so they count as one stop.
-//! On a drained node, the move also waits for the running attempts of jobs that use these tasks.
+//! On a node that is drained or about to reboot, the move also waits for the running attempts of jobs that use these tasks.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,15 +21,20 @@ impl Group<'_> {
         let (state, mut budgets) = (self.state, BTreeMap::new());
         let stops = |t: &&Arc<Task>| t.is_live() && concerned(t);
         let home = self.home()?;
+        let is_rebooting = state.is_closed_for_reboot(home);
         state.tasks_of_node(home).filter(stops).find_map(|task| {
-            if super::is_drained(state, home)
+            if (is_rebooting || super::is_drained(state, home))
                 && let Some(why) = stays_for_attempt(state, task)
             {
-                let why = format!(
-                    "{why}: wait for that, or run `rswarm node drain --deadline 1s {}`",
-                    node_argument(state, home)
-                );
-                return Some((why, None));
+                let way_out = if is_rebooting {
+                    "reboot --cancel".into()
+                } else {
+                    format!("drain --deadline 1s {}", node_argument(state, home))
+                };
+                return Some((
+                    format!("{why}: wait for that, or run `rswarm node {way_out}`"),
+                    None,
+                ));
             }
             let service = state.service(task.service)?;
             let budget = budgets.entry(service.id).or_insert_with(|| {
