@@ -74,7 +74,7 @@ pub async fn why_tasks_stay<E: CallError>(client: &Client<E>, left: &TasksLeft) 
         let unplaced = (reply.tasks.iter()).find(|line| !line.nodes.is_empty() && !line.message.is_empty());
         if let Some(line) = unplaced.filter(|_| reply.waiting > 0) {
             reasons.push(format!(
-                "the replacement of {} waits: {}",
+                "the replacement of {} has no node: {}",
                 line.name, line.message
             ));
         }

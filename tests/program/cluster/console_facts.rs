@@ -167,7 +167,7 @@ fn a_drain_shows_what_is_left(reader: &Reader) -> Outcome {
     browser.click(".confirm button.danger")?;
 
     browser.shows("main", "Do not switch h2 off yet: 2 tasks left")?;
-    browser.shows("main", "The replacement of shop_pinned.1 waits")?;
+    browser.shows("main", "The replacement of shop_pinned.1 has no node")?;
     browser.shows("main", "shop_data did not move")?;
     browser.shows(&format!("#t-{database}"), "stopping")?;
     browser.picture("drain-left")?;
