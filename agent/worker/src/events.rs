@@ -150,6 +150,17 @@ impl EventLog {
         self.container(subject, action, &more);
     }
 
+    /// Whether the events in memory have the end of a program that started at `started_ms`. A restarted daemon finds each ended container
+    /// again, and must not repeat its end.
+    pub(crate) fn has_end(&self, subject: &dyn EventSubject, started_ms: u64) -> bool {
+        let (id, _) = subject.id_and_attributes();
+        let state = self.state.lock();
+        let newest_first = state.recent.iter().rev();
+        newest_first
+            .take_while(|event| event.time_ns / 1_000_000 >= started_ms)
+            .any(|event| event.action == "die" && event.id == id)
+    }
+
     /// Adds an event about a network of this host, or about a container in it.
     pub(crate) fn network(&self, network: &Network, action: &str, member: Option<&str>) {
         let mut attributes = BTreeMap::from([

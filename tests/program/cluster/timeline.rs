@@ -40,6 +40,9 @@ pub(crate) fn a_timeline_tells_the_story_of_a_night(bed: &Bed) -> Outcome {
     };
     let past = "events --cluster --since 1h --until 0s";
     let night = || {
+        let once = format!("--name once --restart-condition none --constraint node.hostname==h{lost}");
+        bed.ok(here, &format!("service create -d {once} web:v1 sh -c 'exit 3'"))?;
+        has_followed("exitCode=3")?;
         bed.ok(lost, "volume create evening")?;
         has_followed(&format!(" h{lost} volume create evening"))?;
         leader.kill();
@@ -47,7 +50,6 @@ pub(crate) fn a_timeline_tells_the_story_of_a_night(bed: &Bed) -> Outcome {
         bed.ok(here, &format!("config create midnight {}", file.display()))?;
         has_followed("(name=midnight)")?;
         let said = bed.refused(here, past, &format!("node h{lost} does not answer"))?;
-        println!("{}", said.err);
         contains(&said.out, &format!(" h{third} container start "))?;
 
         let morning = now()?;
@@ -70,10 +72,13 @@ pub(crate) fn a_timeline_tells_the_story_of_a_night(bed: &Bed) -> Outcome {
     result?;
 
     let all = bed.ok(lost, past)?;
-    println!("{all}");
     let times = all.lines().map(|line| line.split(' ').next());
     equal("the events are sorted", times.is_sorted(), true)?;
-    for (part, wanted) in [("(name=midnight)", 1), (" cluster service create ", 2)] {
+    for (part, wanted) in [
+        ("(name=midnight)", 1),
+        (" cluster service create ", 3),
+        ("exitCode=3", 1),
+    ] {
         equal(part, count(&all, part), wanted)?;
     }
     let chosen = format!("{past} --filter volume=evening --format");

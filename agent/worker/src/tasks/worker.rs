@@ -809,7 +809,8 @@ impl Worker {
         if oom {
             (self.context.memory_kills).report(&self.task.runtime_id(), &self.task);
         }
-        for event in [Some(die), was_stopped.then_some(Event::Stop)]
+        let is_told = started_ms.is_some_and(|ms| self.context.events.has_end(&self.task, ms));
+        for event in [(!is_told).then_some(die), was_stopped.then_some(Event::Stop)]
             .into_iter()
             .flatten()
         {
