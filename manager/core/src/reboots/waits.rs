@@ -181,7 +181,7 @@ pub(super) fn obstacle(state: &State, node: &Node, facts: &RebootFacts) -> Optio
     // One or two managers lose their quorum in any case, and the operator was told so.
     let first = unwell.first().filter(|_| all - 1 - unwell.len() < quorum(all))?;
     Some(format!(
-        "the managers would have no quorum without {host}, because {} is not ready or lags: repair that manager",
+        "the managers would have no quorum without {host}, because {} is not ready or lags: if that lasts, see `rswarm status`",
         host_name(state, first.id)
     ))
 }

@@ -132,7 +132,8 @@ async fn follow(client: &Client, mut round: RebootProgress) -> Result<u8, Fail> 
             .filter(|turn| turn.phase() != Phase::Waiting || !turn.detail.is_empty())
         {
             let is_news = shown.get(&turn.node_id).is_none_or(|(phase, detail, at)| {
-                *phase != turn.phase_name || (*detail != turn.detail && at.elapsed() >= DETAIL_INTERVAL)
+                *phase != turn.phase_name
+                    || (*detail != turn.detail && !turn.detail.is_empty() && at.elapsed() >= DETAIL_INTERVAL)
             });
             if is_news {
                 let separator = if turn.detail.is_empty() { "" } else { ": " };
