@@ -334,6 +334,26 @@ fn a_drained_node_stays_so() {
 }
 
 #[test]
+fn a_turn_begins_after_a_drain_that_cannot_end_is_taken_back() {
+    let mut sim = cluster(2, on(spec("a", 1), "n1"));
+    let start_first = Drain {
+        order: UpdateOrder::StartFirst,
+        ..Drain::default()
+    };
+    sim.node_spec(1, |own| {
+        (own.availability, own.drain) = (Availability::Drain, Some(start_first))
+    });
+    sim.begin_round(&[1]);
+    (0..5).for_each(|_| sim.round_second());
+    assert!(sim.round_wait().contains("or activate the node"));
+    sim.node_spec(1, |own| {
+        (own.availability, own.drain) = (Availability::Active, None)
+    });
+    sim.finish_round();
+    assert_eq!(sim.places(), [1]);
+}
+
+#[test]
 fn a_cancel_or_a_restore_in_each_phase_gives_the_node_and_its_tasks_back() {
     use RebootPhase::{Emptying, Rebooting, Recovering, Stopping, Waiting};
     for phase in [Waiting, Emptying, Stopping, Rebooting, Recovering] {

@@ -79,7 +79,10 @@ fn of_node(
     let departures = Departures::of(state, node);
     let mut staying: BTreeMap<ServiceId, (Vec<&Arc<Task>>, String)> = BTreeMap::new();
     for task in state.tasks_of_node(node.id) {
-        if !task.is_live() || departures.tasks.contains(&task.id) {
+        let is_job = state
+            .service(task.service)
+            .is_some_and(|own| own.spec.mode.is_job());
+        if !task.is_live() || is_job || departures.tasks.contains(&task.id) {
             continue;
         }
         let copied = volumes_here(state, task).find(|volume| departures.volumes.contains(&volume.id));

@@ -56,7 +56,11 @@ pub fn waits_for(state: &State, facts: &RebootFacts, now: Timestamp) -> Option<R
     let (node, reason) = if let Some((turn, notes)) = round.present() {
         (Some(turn.node), of_turn(state, (turn, notes), facts, now))
     } else if let Some(next) = next_turn(state, round, facts) {
-        (Some(next.node), obstacle(state, state.node(next.node)?, facts))
+        let node = state.node(next.node)?;
+        (
+            Some(node.id),
+            obstacle(state, node, facts).or_else(|| unfinished_drain(state, node)),
+        )
     } else {
         let has_time = now.since(round.stepped_at()) < SPREAD_MAX;
         let moving = state
@@ -186,13 +190,23 @@ pub(super) fn obstacle(state: &State, node: &Node, facts: &RebootFacts) -> Optio
     ))
 }
 
+/// A task that the drain by an operator has left on a node. The turn begins after that drain, so that the operator can still change it.
+fn unfinished_drain(state: &State, node: &Node) -> Option<String> {
+    let mut tasks = state.tasks_of_node(node.id);
+    let task = tasks.find(|task| task.is_live() && node.spec.availability == Availability::Drain)?;
+    Some(format!(
+        "its drain has not moved task {}: see `rswarm service why {}`, or activate the node",
+        task.name(),
+        task.service_name
+    ))
+}
+
 /// A task that has yet to leave. If the scheduler finds no node for its replacement after all, it stops with the others.
 fn unmoved_task(state: &State, notes: &TurnNotes) -> Option<String> {
-    let is_drained = notes.availability == Availability::Drain;
     let mut live = state.tasks_of_node(notes.node).filter(|task| task.is_live());
     let task = live.find(|task| {
         let mut slot = state.tasks_of_slot(task.service, task.slot);
-        is_drained || (notes.leaving_tasks.contains(&task.id) && !slot.any(|t| t.is_live() && t.lacks_node()))
+        notes.leaving_tasks.contains(&task.id) && !slot.any(|t| t.is_live() && t.lacks_node())
     })?;
     Some(format!(
         "task {} has not moved to another node: see `rswarm service why {}`",
