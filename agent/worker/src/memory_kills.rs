@@ -123,7 +123,12 @@ impl MemoryKills {
     /// Whether a container runs on after a kill within the last 15 minutes.
     pub(crate) fn has_recent(&self, id: &str) -> bool {
         let running = self.runtime.inspect(id).filter(is_running);
-        running.is_some_and(|info| self.record.lock().is_recent(id, info.started_ms, now()))
+        running.is_some_and(|info| self.is_recent(id, info.started_ms))
+    }
+
+    /// Whether the run of a container that began at `started_ms` has had a reported kill within the last 15 minutes.
+    pub(crate) fn is_recent(&self, id: &str, started_ms: u64) -> bool {
+        self.record.lock().is_recent(id, started_ms, now())
     }
 
     /// Calls `report` for each running container that has had a kill, whenever there may be a new one. Never returns.

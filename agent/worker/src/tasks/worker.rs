@@ -792,7 +792,6 @@ impl Worker {
         crash::point("agent.after_end");
         self.checks = Checks::default();
         let code = exit.and_then(|e| e.code);
-        let oom = exit.is_some_and(|e| e.oom_killed);
         let started_ms = self
             .context
             .runtime
@@ -806,9 +805,12 @@ impl Worker {
             seconds: ran_ms.unwrap_or(0) / 1000,
         };
         let was_stopped = self.local.seen == Seen::Stopping;
-        if oom {
-            (self.context.memory_kills).report(&self.task.runtime_id(), &self.task);
-        }
+        // The kernel counts all kills of a run, but an old one does not explain its end.
+        let oom = exit.is_some_and(|e| e.oom_killed) && {
+            let (kills, id) = (&self.context.memory_kills, self.task.runtime_id());
+            kills.report(&id, &self.task);
+            started_ms.is_none_or(|ms| kills.is_recent(&id, ms))
+        };
         let is_told = started_ms.is_some_and(|ms| self.context.events.has_end(&self.task, ms));
         for event in [(!is_told).then_some(die), was_stopped.then_some(Event::Stop)]
             .into_iter()
