@@ -15,7 +15,7 @@ use super::{HOSTS_MAX, effects, services_of};
 use crate::admit::{self, Admitted, Refusal, RefusalKind, StackVerdict};
 use crate::nodes::members;
 use crate::orchestrate::{dependencies, holds_slot};
-use crate::schedule::{explain, filter, spread};
+use crate::schedule::{explain, filter, managers, spread};
 use crate::state::{NodeClass, State};
 use crate::volumes::replication::VolumeReports;
 
@@ -534,6 +534,12 @@ pub(super) fn without_quorum(state: &State, lost: &BTreeSet<NodeId>) -> Vec<Lack
 /// Why only the lost hosts suit a service.
 fn bond(state: &State, service: &Service) -> String {
     let demands = explain::demands(state, &service.spec.task);
+    if state
+        .nodes()
+        .any(|node| managers::is_kept_off(state, node, service) && filter::suits(node, &service.spec.task))
+    {
+        return "no other worker suits it, and the services of tokens stay off managers".into();
+    }
     if demands.is_empty() {
         return "the cluster has no other host".into();
     }
