@@ -13,7 +13,9 @@ use std::time::{Duration, Instant};
 use model::NodeId;
 use model::merge::{Merge, MergeTimeouts, Next};
 use model::object::Node;
+use proto::control::Filter;
 use proto::host::{Event, EventsRequest};
+use select::Selection;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tonic::Status;
@@ -48,6 +50,8 @@ pub enum TimelineItem {
 pub struct Timeline {
     client: Client<Status>,
     request: EventsRequest,
+    /// The filters `node` of the request. A node that they name sends all its events, so those of the cluster are filtered here.
+    about_nodes: Selection<Event>,
     began: Instant,
     began_ns: u64,
     /// The nodes by the numbers of their streams.
@@ -68,11 +72,14 @@ impl Timeline {
     /// The nodes cannot be listed, for example on a worker.
     pub async fn open<E: CallError>(client: &Client<E>, request: EventsRequest) -> Result<Self, E> {
         let (nodes, info) = tokio::try_join!(client.nodes(&[]), client.info())?;
+        let names = Vec::from_iter(request.filters.iter().filter(|own| names_node(own)).cloned());
+        let about_nodes = select::events::selection(&names).map_err(Status::from)?;
         let (reports, queue) = mpsc::channel(QUEUE);
         let (lists, node_lists) = mpsc::channel(1);
         let mut timeline = Self {
             client: client.with_errors().on_one_connection(),
             request,
+            about_nodes,
             began: Instant::now(),
             began_ns: now_ns(),
             nodes: BTreeMap::new(),
@@ -106,7 +113,8 @@ impl Timeline {
                     Next::End => return Ok(None),
                     Next::Item((stream, read)) => {
                         let node = &self.nodes[&stream];
-                        if self.repeats.is_first(node.id, &read.event) && read.is_wanted {
+                        let is_chosen = !read.event.cluster || self.about_nodes.matches(&read.event);
+                        if self.repeats.is_first(node.id, &read.event) && read.is_wanted && is_chosen {
                             let node = (!read.event.cluster).then(|| node.clone());
                             return Ok(Some(TimelineItem::Event(node, read.event)));
                         }
@@ -153,16 +161,25 @@ impl Timeline {
         if (stream + 1).is_multiple_of(NODES_OF_CONNECTION) {
             self.client = self.client.on_one_connection();
         }
-        let request = EventsRequest {
+        let mut request = EventsRequest {
             since_ns,
             ..self.request.clone()
         };
+        let names = [node.description.hostname.clone(), node.id.to_string()];
+        let is_this = |own: &Filter| names_node(own) && names.contains(&own.value);
+        if request.filters.iter().any(is_this) {
+            request.filters.retain(|own| !names_node(own));
+        }
         let host = self.client.host_of(Some(node.id));
         let reader = NodeReader::new(host, node.clone(), request, stream, self.reports.clone());
         self.merge.add(stream, self.now());
         self.nodes.insert(stream, node);
         self.tasks.spawn(reader.run());
     }
+}
+
+fn names_node(filter: &Filter) -> bool {
+    filter.key == "node"
 }
 
 /// Sends the nodes from time to time. A failure needs no report, because the readers of the nodes meet it too.

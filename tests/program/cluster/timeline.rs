@@ -88,6 +88,15 @@ pub(crate) fn a_timeline_tells_the_story_of_a_night(bed: &Bed) -> Outcome {
     let id = bed.nodes(here)?[&format!("h{lost}")].id.clone();
     contains(json["NodeID"].as_str().unwrap_or_default(), &id)?;
 
+    let of_node = bed.ok(here, &format!("{past} --filter node=h{lost}"))?;
+    for (part, wanted) in [
+        (" volume create evening", 1),
+        (" cluster node create ", 1),
+        (" service ", 0),
+    ] {
+        equal(part, count(&of_node, part), wanted)?;
+    }
+
     a_token_sees_only_its_stacks(bed, here)?;
 
     // This is what two rotations leave of a history.

@@ -37,10 +37,14 @@ pub(crate) fn since(query: &FormFields) -> &str {
     }
 }
 
-/// The filters of `rswarm events` that the form has set. The key `service` matches the name of any object.
+/// The filters of `rswarm events` that the form has set. The key `service` matches the name of any object, and commas
+/// separate the values of a field.
 pub(crate) fn conditions(query: &FormFields) -> impl Iterator<Item = (&'static str, &str)> {
     let all = [("type", "type"), ("event", "event"), ("service", "name")];
-    (all.map(|(key, field)| (key, query.get(field))).into_iter()).filter(|(_, value)| !value.is_empty())
+    let each = |(key, field)| query.get(field).split(',').map(move |value| (key, value.trim()));
+    all.into_iter()
+        .flat_map(each)
+        .filter(|(_, value)| !value.is_empty())
 }
 
 /// The form with the filters.
@@ -121,6 +125,15 @@ pub(crate) fn events(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_example_in_the_field_gives_one_filter_for_each_event() {
+        let query = FormFields::parse(b"event=die%2C+oom&name=&type=container");
+        assert_eq!(
+            Vec::from_iter(conditions(&query)),
+            [("type", "container"), ("event", "die"), ("event", "oom")]
+        );
+    }
 
     #[test]
     fn hostile_text_stays_text_and_the_next_page_keeps_the_filters() {
