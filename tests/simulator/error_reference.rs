@@ -21,7 +21,7 @@ This page is generated from the program: do not edit it. [Troubleshooting](../op
 | 2 | the service was rolled back |
 | 3 | the rollout is paused |
 | 4 | the tasks did not run in time, or the work on a volume did not end in time |
-| 5 | a preview shows changes, or a stack would not survive the loss of a host |
+| 5 | a preview shows changes, or a stack or the cluster would not survive the loss of a host |
 | 70 | the daemon ended because of an internal error |
 | 74 | the daemon cannot write the log of the cluster |
 | 125 | wrong usage of a command |
