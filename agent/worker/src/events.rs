@@ -150,15 +150,18 @@ impl EventLog {
         self.container(subject, action, &more);
     }
 
-    /// Whether the events in memory have the end of a program that started at `started_ms`. A restarted daemon finds each ended container
-    /// again, and must not repeat its end.
-    pub(crate) fn has_end(&self, subject: &dyn EventSubject, started_ms: u64) -> bool {
+    /// Whether there is an event for the end of a program that ran from `started_ms` to `finished_ms`. A restarted daemon finds each ended
+    /// container again, and must not repeat its end.
+    pub(crate) fn has_end(&self, subject: &dyn EventSubject, started_ms: u64, finished_ms: u64) -> bool {
         let (id, _) = subject.id_and_attributes();
         let state = self.state.lock();
+        // A daemon that has added all events in memory since that end has seen it too.
+        let is_old = state.recent.len() >= RECENT_MAX && state.recent[0].time_ns / 1_000_000 > finished_ms;
         let newest_first = state.recent.iter().rev();
-        newest_first
-            .take_while(|event| event.time_ns / 1_000_000 >= started_ms)
-            .any(|event| event.action == "die" && event.id == id)
+        is_old
+            || newest_first
+                .take_while(|event| event.time_ns / 1_000_000 >= started_ms)
+                .any(|event| event.action == "die" && event.id == id)
     }
 
     /// Adds an event about a network of this host, or about a container in it.
@@ -339,6 +342,22 @@ mod tests {
         let log = EventLog::open(path);
         add(&log, "d");
         assert_eq!(ids(&mut log.reader(second)), ["b", "c", "d"], "after a restart");
+    }
+
+    #[test]
+    fn an_end_before_all_events_in_memory_is_not_told_again() {
+        struct Ended;
+        impl EventSubject for Ended {
+            fn id_and_attributes(&self) -> (String, BTreeMap<String, String>) {
+                ("ended".into(), BTreeMap::new())
+            }
+        }
+        let folder = tempfile::tempdir().expect("a folder");
+        let log = EventLog::open(folder.path().join("events"));
+        add(&log, "first");
+        assert!(!log.has_end(&Ended, 1, 2));
+        (0..RECENT_MAX).for_each(|_| add(&log, "later"));
+        assert!(log.has_end(&Ended, 1, 2) && !log.has_end(&Ended, 1, u64::MAX));
     }
 
     #[test]

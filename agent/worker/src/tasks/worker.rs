@@ -811,7 +811,8 @@ impl Worker {
             kills.report(&id, &self.task);
             started_ms.is_none_or(|ms| kills.is_recent(&id, ms))
         };
-        let is_told = started_ms.is_some_and(|ms| self.context.events.has_end(&self.task, ms));
+        let finished_ms = exit.map_or(u64::MAX, |exit| exit.finished_ms);
+        let is_told = started_ms.is_some_and(|ms| self.context.events.has_end(&self.task, ms, finished_ms));
         for event in [(!is_told).then_some(die), was_stopped.then_some(Event::Stop)]
             .into_iter()
             .flatten()
