@@ -62,8 +62,7 @@ pub(super) async fn run(client: &Client, args: &RebootArgs) -> Result<u8, Fail> 
         return Ok(0);
     }
     if args.follow {
-        let round = client.reboots().get_reboots(GetRebootsRequest {}).await?;
-        return follow(client, round.into_inner()).await;
+        return follow(client, next_look(client).await?).await;
     }
     let mut references = Vec::new();
     for name in &args.nodes {
