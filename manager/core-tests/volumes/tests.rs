@@ -445,17 +445,23 @@ fn a_service_without_tasks_says_why() {
 
 #[test]
 fn operators_are_told_when_tasks_must_share_a_home_or_leave_their_files() {
-    let mut sim = Sim::new(1);
+    let mut sim = Sim::new(2);
+    sim.node_spec(2, |own| own.availability = Availability::Pause);
     sim.create(service("web", 1, &["data"]));
     sim.create(service("many", 2, &["cache"]));
     let scaled = admit::scale_services(&sim.state, &[("web".into(), 2)]).unwrap();
     assert!(scaled.warnings[0].contains("volume data is on n1, so all tasks run there"));
     let mut spec = sim.state.node(NodeId(1)).unwrap().spec.clone();
     spec.availability = Availability::Drain;
-    let drained = admit::update_node(&sim.state, "n1", None, spec, &Default::default(), sim.now);
-    let warnings = drained.unwrap().warnings;
-    assert!(warnings[0].contains("many starts on another node without the files of its volume cache"));
+    let drain = |sim: &Sim| {
+        let drained = admit::update_node(&sim.state, "n1", None, spec.clone(), &Default::default(), sim.now);
+        drained.unwrap().warnings
+    };
+    let warnings = drain(&sim);
+    assert!(warnings[0].contains("many can run only on n1"));
     assert!(warnings[1].contains("web stops, and waits until n1 is active again"));
+    sim.node_spec(2, |own| own.availability = Availability::Active);
+    assert!(drain(&sim)[0].contains("many starts on another node without the files of its volume cache"));
 }
 
 #[test]
