@@ -578,6 +578,11 @@ const ALL: &[(&str, Start, Scenario)] = &[
         many::logs_of_many_services,
     ),
     (
+        "a log that a node refuses ends with an error",
+        Start::Cluster(1, 0),
+        many::logs_beyond_the_limit_of_a_node,
+    ),
+    (
         "members change while lines fail",
         Start::Cluster(3, 2),
         many::members_change_while_lines_fail,

@@ -299,6 +299,18 @@ impl<E: CallError> Follower<E> {
             {
                 return Err(status.into());
             }
+            // The node has the lines, and only a followed log would ask for them again.
+            Event::Ended(stream, Err(status))
+                if status.code() == tonic::Code::ResourceExhausted && !self.plan.follows() =>
+            {
+                let host = self.nodes.get(&stream).map(|node| self.plan.hostname(*node));
+                return Err(Status::resource_exhausted(format!(
+                    "cannot read the logs on node {}: {}, or ask for fewer services or tasks",
+                    host.unwrap_or_default(),
+                    status.message()
+                ))
+                .into());
+            }
             Event::Ended(stream, result) => {
                 self.merge.end(stream);
                 self.nodes.remove(&stream);

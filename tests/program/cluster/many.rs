@@ -2,6 +2,8 @@
 //! changes.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io::Read;
+use std::process::Stdio;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
@@ -259,6 +261,42 @@ pub(crate) fn away_while_all_changes(bed: &Bed) -> Outcome {
     )?;
     bed.settled(1, 3)?;
     equal("tasks of the others", bed.runs(1, "web", 4)?, others)
+}
+
+/// A node reads 1,024 logs at the same time. A command that needs more must not end as if it had shown all lines.
+pub(crate) fn logs_beyond_the_limit_of_a_node(bed: &Bed) -> Outcome {
+    const REPLICAS: usize = 16;
+    let file = bed.hosts.dir().join("full.yml");
+    let service = format!(
+        "image: 'web:v1', command: [sh, -c, 'echo up; exec sleep 1d'], deploy: {{replicas: {REPLICAS}}}"
+    );
+    std::fs::write(&file, format!("services:\n  web: {{{service}}}\n"))?;
+    let (host, path) = (bed.host(1), file.display().to_string());
+    let deployed = host.run_within(&["stack", "deploy", "-q", "-c", &path, "full"], None, ROTATED)?;
+    equal(&deployed.all(), deployed.code, Some(0))?;
+    let mut followers = Vec::new();
+    for _ in 0..1024 / REPLICAS {
+        let mut follow = host.command(&["stack", "logs", "--follow", "full"]);
+        followers.push(follow.stdout(Stdio::piped()).spawn()?);
+    }
+    // A follower that has printed something holds its logs open.
+    for out in followers.iter_mut().filter_map(|own| own.stdout.as_mut()) {
+        out.read_exact(&mut [0])?;
+    }
+    let refused = bed.refused(1, "stack logs full", "cannot read the logs on node h1");
+    for mut follower in followers {
+        follower.kill()?;
+        follower.wait()?;
+    }
+    contains(&refused?.err, "limit for logs being read")?;
+    until("the logs are whole again", PATIENCE, || {
+        let said = bed.types(1, "stack logs full")?;
+        Ok(is(
+            (said.code, said.out.matches("| up\n").count()),
+            (Some(0), REPLICAS),
+        ))
+    })?;
+    Ok(())
 }
 
 /// Each node gets more calls than it takes connections from a stranger, and the command more streams than it may open files.

@@ -132,6 +132,11 @@ impl LogStreamPlan {
         &self.query.companion
     }
 
+    /// Whether new lines are awaited, so that a stream that fails is opened again.
+    pub(super) fn follows(&self) -> bool {
+        self.query.follow
+    }
+
     /// Whether the managers know this task.
     pub(super) fn knows(&self, id: TaskId) -> bool {
         self.tasks.contains_key(&id)
