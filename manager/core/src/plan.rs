@@ -112,17 +112,7 @@ impl Dirty {
                         matches!(&change.after, Some(Object::Node(n)) if n.status.arrived_at.is_some());
                     self.joined |= joins(change.before.as_ref(), change.after.as_ref());
                 }
-                Key::Network(_) => self.room = true,
-                Key::Cluster => {
-                    self.room = true;
-                    // The turn of a paused node begins and ends without a change of the node.
-                    for object in change.before.iter().chain(&change.after) {
-                        if let Object::Cluster(cluster) = object {
-                            let notes = cluster.reboots.as_ref().and_then(|round| round.notes.as_ref());
-                            self.nodes.extend(notes.map(|notes| notes.node));
-                        }
-                    }
-                }
+                Key::Network(_) | Key::Cluster => self.room = true,
                 Key::Volume(_) => {
                     self.room = true;
                     if let Some(Object::Volume(volume)) = &change.after {
@@ -222,7 +212,7 @@ fn joins(before: Option<&Object>, after: Option<&Object>) -> bool {
 
 /// Whether a task that should move to another node has left its old node.
 fn moved(before: Option<&Object>, after: Option<&Object>) -> bool {
-    let live = |o: Option<&Object>| matches!(o, Some(Object::Task(t)) if t.moving > 0 && t.is_live());
+    let live = |o: Option<&Object>| matches!(o, Some(Object::Task(t)) if t.is_moving());
     let stays = |o: Option<&Object>| matches!(o, Some(Object::Task(t)) if t.moving == 0);
     live(before) && !live(after) && !stays(after)
 }

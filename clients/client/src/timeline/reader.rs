@@ -121,13 +121,16 @@ impl NodeReader {
         // needs the first copies, also from before its beginning.
         if self.node.spec.role == NodeRole::Manager {
             let until_ns = at_latest_now(self.request.since_ns);
+            let mut filters = self.request.filters.clone();
+            filters.retain(|filter| filter.key != "scope");
+            filters.push(Filter {
+                key: "scope".into(),
+                value: "swarm".into(),
+            });
             let earlier = EventsRequest {
                 since_ns: 1,
                 until_ns,
-                filters: vec![Filter {
-                    key: "scope".into(),
-                    value: "swarm".into(),
-                }],
+                filters,
                 only_past: true,
             };
             self.read(earlier, false).await?;

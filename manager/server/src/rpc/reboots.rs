@@ -36,38 +36,31 @@ impl Reboots for RebootsRpc {
         };
         let cluster = self.0.require_cluster()?;
         let (state, facts) = (cluster.log.read_latest().await?, facts(&cluster));
-        let preview = {
-            let reports = cluster.dispatcher.volumes.reports();
-            reboots::preview(&state, &choice, (&facts, &reports), cluster.log.now())
-        };
-        let (effects, round) = if request.dry_run {
-            let preview = preview.map_err(|refusal| refused(&refusal))?;
-            let round = match &preview.round {
-                Some(new) => progress(new, None, true),
-                None => present(&cluster, &state, true),
-            };
-            (Some(preview), round)
-        } else {
-            // The write decides, because it recognizes a repeated request.
+        if !request.dry_run {
             let decide = move |state: &State, now, _: &mut _| reboots::begin(state, &choice, &facts, now);
             self.0.write(origin, decide).await?;
-            (preview.ok(), present(&cluster, &cluster.log.read(), true))
-        };
-        let mut reply = RebootNodesReply {
-            round: Some(round),
-            ..RebootNodesReply::default()
-        };
-        if let Some(effects) = effects {
-            (reply.was_running, reply.warnings) = (effects.round.is_none(), effects.warnings);
-            reply
-                .outages
-                .extend(effects.outages.into_iter().map(|own| RebootOutage {
-                    service: own.service,
-                    hostnames: own.hostnames,
-                    reason: own.reason,
-                }));
+            return Ok(Response::new(RebootNodesReply {
+                round: Some(present(&cluster, &cluster.log.read(), true)),
+                ..RebootNodesReply::default()
+            }));
         }
-        Ok(Response::new(reply))
+        let reports = cluster.dispatcher.volumes.reports();
+        let preview = reboots::preview(&state, &choice, (&facts, &reports), cluster.log.now())
+            .map_err(|refusal| refused(&refusal))?;
+        let outages = preview.outages.into_iter().map(|own| RebootOutage {
+            service: own.service,
+            hostnames: own.hostnames,
+            reason: own.reason,
+        });
+        Ok(Response::new(RebootNodesReply {
+            round: Some(match &preview.round {
+                Some(new) => progress(new, None, true),
+                None => present(&cluster, &state, true),
+            }),
+            outages: outages.collect(),
+            warnings: preview.warnings,
+            was_running: preview.round.is_none(),
+        }))
     }
 
     async fn cancel_reboots(&self, request: Request<CancelRebootsRequest>) -> RpcResult<RebootProgress> {

@@ -152,6 +152,7 @@ async fn follow(client: &Client, mut round: RebootProgress) -> Result<u8, Fail> 
                 return Ok(0);
             }
         }
+        tokio::time::sleep(POLL_INTERVAL).await;
         let next = next_look(client).await?;
         if next.started_at_ms != round.started_at_ms {
             return Err(Fail::new(format!(
@@ -162,17 +163,17 @@ async fn follow(client: &Client, mut round: RebootProgress) -> Result<u8, Fail> 
     }
 }
 
-/// Asks for the round after a pause. The question is repeated through the reboot of a manager that the cluster needs.
+/// Asks for the round. The question is repeated through the reboot of a manager that the cluster needs.
 async fn next_look(client: &Client) -> Result<RebootProgress, Fail> {
     let (began, mut is_told) = (Instant::now(), false);
     loop {
-        tokio::time::sleep(POLL_INTERVAL).await;
         match client.reboots().get_reboots(GetRebootsRequest {}).await {
             Ok(round) => return Ok(round.into_inner()),
             Err(status) if may_pass(&status) && began.elapsed() < OUTAGE_MAX => {
                 if began.elapsed() >= DETAIL_INTERVAL && !std::mem::replace(&mut is_told, true) {
                     render::progress("waiting for a manager to answer");
                 }
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
             Err(status) => {
                 return Err(Fail::new(format!(
