@@ -37,6 +37,11 @@ impl RebootRound {
         Some((self.turn_of(notes.node)?, notes))
     }
 
+    /// Whether the round, and not an operator, decides the availability of a node now.
+    pub fn closes(&self, node: NodeId) -> bool {
+        (self.present()).is_some_and(|(turn, _)| turn.node == node && turn.phase.closes_node())
+    }
+
     /// When the round last made progress.
     pub fn stepped_at(&self) -> Timestamp {
         let steps = self.turns.iter().map(|turn| turn.since);

@@ -309,6 +309,11 @@ impl Task {
         self.desired.is_live() && !self.status.state.is_terminal()
     }
 
+    /// Whether the task is marked to move to another node, and has not been replaced yet.
+    pub fn is_moving(&self) -> bool {
+        self.moving > 0 && self.is_live()
+    }
+
     /// The time after the order to stop in which a working node ends the task. The last requests and the program each get the grace period.
     pub fn stop_limit(&self) -> Duration {
         /// For a slow node, and for a daemon that restarts.

@@ -62,7 +62,7 @@ secrets: {restic: {file: restic.env}}
 /// A browser, and the console at which it looks.
 pub(crate) struct Reader<'a> {
     pub(crate) bed: &'a Bed,
-    browser: Browser,
+    pub(crate) browser: Browser,
     origin: String,
 }
 

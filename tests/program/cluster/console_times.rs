@@ -11,7 +11,8 @@ use libtest_mimic::Failed;
 use serde_json::json;
 
 use crate::bed::{Bed, Outcome, PATIENCE, equal, is, until};
-use crate::webdriver::{Browser, ENTER, Server};
+use crate::console_facts::{Reader, visit};
+use crate::webdriver::{Browser, ENTER};
 
 /// The replicas of `web` and `api` write their lines at the same time, 1,600 in all.
 const STACK: &str = r#"
@@ -33,12 +34,6 @@ const TIMES_ARE_LOCAL: &str = "$('time.exact') && [...document.querySelectorAll(
     time.textContent == new Date(Date.parse(time.dateTime) + 345 * 60000).toISOString().slice(0, 19).replace('T', ' '))";
 
 /// A browser, and the console at which it looks.
-struct Traveller<'a> {
-    bed: &'a Bed,
-    browser: Browser,
-    origin: String,
-}
-
 pub(crate) fn a_browser_in_another_zone_reads_logs_and_events(bed: &Bed) -> Outcome {
     let file = bed.hosts.dir().join("shop.yml");
     fs::write(&file, STACK)?;
@@ -50,18 +45,9 @@ pub(crate) fn a_browser_in_another_zone_reads_logs_and_events(bed: &Bed) -> Outc
         ))
     })?;
     commands_sort_earlier_lines(bed)?;
-    // On a host, each new container would look like a change of the network to the browser.
-    hosts::inside(&bed.hosts.outside(), || {
-        let command = bed.host(1).command(&["console", "--no-open", "--port", "0"]);
-        let (_console, link) = Server::start(command, "Open ")?;
-        let traveller = Traveller {
-            bed,
-            browser: Browser::start(&bed.hosts.dir().join("browser"))?,
-            origin: link.split_once("/#").ok_or("the link has no secret")?.0.into(),
-        };
-        traveller.browser.open(&link)?;
-        traveller.browser.shows("nav", "Services")?;
-        let parts: [fn(&Traveller) -> Outcome; 8] = [
+    visit(
+        bed,
+        &[
             a_time_of_day_may_be_yesterday,
             all_forms_take_and_show_local_times,
             a_silence_ends_in_the_nearest_hour,
@@ -70,10 +56,8 @@ pub(crate) fn a_browser_in_another_zone_reads_logs_and_events(bed: &Bed) -> Outc
             the_timeline_has_pages_and_filters,
             a_lost_node_is_named_in_sight,
             each_role_sees_the_events_of_its_stacks,
-        ];
-        parts.iter().try_for_each(|part| part(&traveller))?;
-        equal("errors in the browser", traveller.browser.errors()?, Vec::new())
-    })?
+        ],
+    )
 }
 
 fn commands_sort_earlier_lines(bed: &Bed) -> Outcome {
@@ -95,12 +79,7 @@ fn commands_sort_earlier_lines(bed: &Bed) -> Outcome {
     Ok(())
 }
 
-impl Traveller<'_> {
-    fn open(&self, path: &str) -> Result<&Browser, Failed> {
-        self.browser.open(&format!("{}{path}", self.origin))?;
-        Ok(&self.browser)
-    }
-
+impl Reader<'_> {
     fn move_to(&self, zone: &str) -> Outcome {
         let command = json!({"cmd": "Emulation.setTimezoneOverride", "params": {"timezoneId": zone}});
         self.browser.post("/goog/cdp/execute", command).map(drop)
@@ -118,55 +97,55 @@ impl Traveller<'_> {
     }
 }
 
-fn a_time_of_day_may_be_yesterday(traveller: &Traveller) -> Outcome {
+fn a_time_of_day_may_be_yesterday(reader: &Reader) -> Outcome {
     // The zone in which the day has just begun. The signs of these names are inverted.
     let hour = i64::try_from(SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs() / 3600 % 24)?;
-    traveller.move_to(&format!("Etc/GMT{:+}", if hour > 12 { hour - 24 } else { hour }))?;
+    reader.move_to(&format!("Etc/GMT{:+}", if hour > 12 { hour - 24 } else { hour }))?;
     for until in ["", "01:30"] {
-        let browser = traveller.search("/services/shop_odd/logs", "23:50", until)?;
+        let browser = reader.search("/services/shop_odd/logs", "23:50", until)?;
         browser.shows("#log", "done")?;
     }
-    traveller.move_to(ZONE)
+    reader.move_to(ZONE)
 }
 
-fn all_forms_take_and_show_local_times(traveller: &Traveller) -> Outcome {
+fn all_forms_take_and_show_local_times(reader: &Reader) -> Outcome {
     let earlier = "new Date(Date.now() + 335 * 60000).toISOString().slice(11, 19)";
-    let earlier = traveller.browser.value(earlier)?;
+    let earlier = reader.browser.value(earlier)?;
     let earlier = earlier.as_str().ok_or("no time")?;
     for (name, path) in [
         ("logs", "/services/shop_web/logs"),
         ("audit", "/audit"),
         ("timeline", "/timeline"),
     ] {
-        let browser = traveller.search(path, earlier, "")?;
+        let browser = reader.search(path, earlier, "")?;
         browser.wait(TIMES_ARE_LOCAL)?;
         browser.wait("/^Asia.Kath?mandu$/.test(text('.time-zone'))")?;
         browser
             .wait("Math.round((Date.now() - Date.parse($('[name=since]').defaultValue)) / 600000) == 1")?;
         browser.picture(&format!("times-{name}"))?;
         // The link of a colleague.
-        traveller.open(&format!("{path}?since=2024-02-29T12:00:10Z"))?;
+        reader.open(&format!("{path}?since=2024-02-29T12:00:10Z"))?;
         browser.wait("$('[name=since]').value == '2024-02-29 17:45:10'")?;
-        traveller.search(path, "2023-02-29 10:00", "")?;
+        reader.search(path, "2023-02-29 10:00", "")?;
         browser.shows("main", "is not a time")?;
     }
     Ok(())
 }
 
-fn a_silence_ends_in_the_nearest_hour(traveller: &Traveller) -> Outcome {
-    let receiver = crate::notifications::HookCalls::default().listen(traveller.bed)?;
-    traveller
+fn a_silence_ends_in_the_nearest_hour(reader: &Reader) -> Outcome {
+    let receiver = crate::notifications::HookCalls::default().listen(reader.bed)?;
+    reader
         .bed
         .ok(1, &format!("notify create pager http://{receiver}/"))?;
-    traveller.bed.ok(1, "notify silence --for 1h53m shop_odd")?;
-    let browser = traveller.open("/notifications")?;
+    reader.bed.ok(1, "notify silence --for 1h53m shop_odd")?;
+    let browser = reader.open("/notifications")?;
     browser.shows("main", "in 2 hours")?;
     browser.wait("$('td time').title.includes('mandu')")
 }
 
-fn earlier_lines_are_sorted(traveller: &Traveller) -> Outcome {
+fn earlier_lines_are_sorted(reader: &Reader) -> Outcome {
     for _ in 0..6 {
-        let browser = traveller.open("/services/shop_web/logs")?;
+        let browser = reader.open("/services/shop_web/logs")?;
         browser.wait("$('#log').childElementCount == 800")?;
         let times =
             browser.value("[...document.querySelectorAll('#log time')].map(time => time.dateTime)")?;
@@ -176,21 +155,21 @@ fn earlier_lines_are_sorted(traveller: &Traveller) -> Outcome {
     Ok(())
 }
 
-fn odd_lines_stay_legible(traveller: &Traveller) -> Outcome {
-    let browser = traveller.open("/services/shop_odd/logs")?;
+fn odd_lines_stay_legible(reader: &Reader) -> Outcome {
+    let browser = reader.open("/services/shop_odd/logs")?;
     browser.wait(
         "[...document.querySelectorAll('.log-text')].slice(1).map(row => row.innerText) == '10%,20%,done'",
     )?;
-    traveller.open("/services/shop_odd/logs?q=needle")?;
+    reader.open("/services/shop_odd/logs?q=needle")?;
     browser.shows("#log mark", "needle")
 }
 
-fn the_timeline_has_pages_and_filters(traveller: &Traveller) -> Outcome {
+fn the_timeline_has_pages_and_filters(reader: &Reader) -> Outcome {
     let names = Vec::from_iter((0..201).map(|number| format!("many{number:03}")));
     for name in &names {
-        traveller.bed.ok(2, &format!("volume create {name}"))?;
+        reader.bed.ok(2, &format!("volume create {name}"))?;
     }
-    let browser = traveller.open("/timeline")?;
+    let browser = reader.open("/timeline")?;
     browser.fill("[name=name]", &format!("many{ENTER}"))?;
     browser
         .wait("location.search && $('tbody').rows.length == 200 && /h2.*many200/s.test(text('tbody tr'))")?;
@@ -198,42 +177,29 @@ fn the_timeline_has_pages_and_filters(traveller: &Traveller) -> Outcome {
     browser.wait("$('tbody').rows.length == 1 && text('tbody').includes('many000')")
 }
 
-fn a_lost_node_is_named_in_sight(traveller: &Traveller) -> Outcome {
-    traveller.bed.host(2).kill();
-    let browser = traveller.open("/services/shop_web/logs")?;
+fn a_lost_node_is_named_in_sight(reader: &Reader) -> Outcome {
+    reader.bed.host(2).kill();
+    let browser = reader.open("/services/shop_web/logs")?;
     browser.shows("#log-warnings", "node h2 cannot be reached")?;
     browser.wait("$('#log').scrollTop > 0")?;
     browser.wait(
         "(box => box.top > 0 && box.bottom < innerHeight)($('#log-warnings').getBoundingClientRect())",
     )?;
     browser.picture("times-logs-warning")?;
-    traveller.open("/timeline?name=shop")?;
+    reader.open("/timeline?name=shop")?;
     browser.shows("main .notice:not([hidden])", "h2 does not answer")?;
     browser.shows("tbody", "shop_web")?;
     browser.picture("times-timeline-warning")
 }
 
-fn each_role_sees_the_events_of_its_stacks(traveller: &Traveller) -> Outcome {
-    let (bed, browser) = (traveller.bed, &traveller.browser);
-    let host = bed.host(1).address();
-    bed.ok(1, &format!("swarm update --api-host {host}"))?;
-    until("the port is open", PATIENCE, || {
-        let stream = std::net::TcpStream::connect((host, 2378));
-        Ok(stream.map(drop).map_err(|error| error.to_string()))
-    })?;
+fn each_role_sees_the_events_of_its_stacks(reader: &Reader) -> Outcome {
     for (name, grant, sees_shop) in [
         ("rita", "read:shop", true),
         ("otto", "operate:blog", false),
         ("dora", "deploy:shop", true),
         ("adam", "admin", true),
     ] {
-        let invitation = bed.ok(1, &format!("user invite {name} --grant {grant}"))?;
-        let link = invitation
-            .split_whitespace()
-            .find(|word| word.contains("/invitation#"));
-        browser.open(link.ok_or("the invitation has no link")?)?;
-        browser.click("main form button")?;
-        browser.shows(".visitor", name)?;
+        let browser = reader.open_as(name, grant, "/")?;
         browser.click("nav [href='/timeline']")?;
         browser.shows(".timeline", "h2")?;
         equal(

@@ -4,12 +4,10 @@ use client::capacity::{self, FIGURES, LossVerdict, NO_QUORUM, PARTIAL};
 use proto::control::{CapacityReply, CapacityRequest, Lack, Lacks, NodeCapacity, Supply};
 use serde_json::{Value, json};
 
+use super::stack::preview::CHANGES;
 use super::stack::preview::Output;
 use crate::client::{Client, Fail};
 use crate::render::{self, one_line};
-
-/// The exit code if a loss would do harm, as that of `stack plan`.
-const HARMFUL: u8 = 5;
 
 #[derive(clap::Args)]
 #[command(
@@ -39,7 +37,7 @@ pub(crate) async fn run(client: &Client, args: Args) -> Result<u8, Fail> {
         }
     }
     Ok(match verdict {
-        LossVerdict::Harmful => HARMFUL,
+        LossVerdict::Harmful => CHANGES,
         LossVerdict::Unchecked => 1,
         LossVerdict::Safe | LossVerdict::Down => 0,
     })

@@ -18,10 +18,10 @@ pub(super) async fn of(visit: &Visit, node: &Node) -> Result<Markup, PageError> 
     };
     // A round of reboots drains a node too, but tasks and volumes wait for that one.
     let cluster = daemon.cluster().await?;
-    let round = cluster.reboots.as_ref().filter(|round| round.is_running());
-    if round
-        .and_then(|round| round.turn_of(node.id))
-        .is_some_and(|turn| turn.phase.closes_node())
+    if cluster
+        .reboots
+        .as_ref()
+        .is_some_and(|round| round.closes(node.id))
     {
         return Ok(html! {});
     }

@@ -205,7 +205,7 @@ fn asks(service: &Service) -> bool {
 }
 
 fn moves(state: &State, id: ServiceId) -> bool {
-    state.tasks_of_service(id).any(|t| t.moving > 0 && t.is_live())
+    state.tasks_of_service(id).any(|t| t.is_moving())
 }
 
 /// Whether a complete check may find a task that should move: one suitable node has at least two tasks fewer than

@@ -8,7 +8,7 @@ use model::spec::ServiceMode;
 use model::{TaskId, VolumeId};
 
 use crate::orchestrate::even_out::is_interchangeable;
-use crate::schedule::filter;
+use crate::schedule::{filter, rebalance};
 use crate::state::{State, members, volumes};
 
 /// The fate of the replicas on a node. All other tasks stop for the reboot.
@@ -56,11 +56,7 @@ impl Departures {
                 let fits =
                     |other: &&Arc<Node>| other.id != node.id && filter::check(&trial, other, task).is_none();
                 if let Some(other) = state.nodes().find(fits) {
-                    let moved = Task {
-                        node: Some(other.id),
-                        ..(**task).clone()
-                    };
-                    trial = trial.as_if(&[task.id], [Arc::new(moved)]);
+                    trial = trial.as_if(&[task.id], [rebalance::on(task, Some(other.id))]);
                     found.tasks.push(task.id);
                     continue;
                 }

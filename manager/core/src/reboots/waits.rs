@@ -63,9 +63,7 @@ pub fn waits_for(state: &State, facts: &RebootFacts, now: Timestamp) -> Option<R
         )
     } else {
         let has_time = now.since(round.stepped_at()) < SPREAD_MAX;
-        let moving = state
-            .tasks()
-            .find(|task| has_time && task.moving > 0 && task.is_live());
+        let moving = state.tasks().find(|task| has_time && task.is_moving());
         (
             None,
             moving.map(|task| format!("service {} spreads its tasks", task.service_name)),

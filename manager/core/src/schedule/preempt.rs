@@ -174,7 +174,7 @@ impl Preemptions {
 fn is_of_a_move(state: &State, task: &Task) -> bool {
     let stays = |t: &Arc<Task>| {
         let node = t.node.and_then(|id| state.node(id));
-        t.moving > 0 && t.is_live() && node.is_some_and(|n| filter::takes(n))
+        t.is_moving() && node.is_some_and(|n| filter::takes(n))
     };
     state.tasks_of_slot(task.service, task.slot).any(stays)
 }

@@ -35,10 +35,7 @@ pub(crate) fn tried_moves(
     most: usize,
 ) -> (Vec<(Arc<Task>, NodeId)>, State) {
     let (mut trial, mut found) = (state.clone(), Vec::new());
-    if state
-        .tasks_of_service(service)
-        .any(|t| t.moving > 0 && t.is_live())
-    {
+    if state.tasks_of_service(service).any(|t| t.is_moving()) {
         return (found, trial);
     }
     while found.len() < most
@@ -51,7 +48,7 @@ pub(crate) fn tried_moves(
 }
 
 /// Returns a copy of a task with another node. The state does not change.
-fn on(task: &Arc<Task>, node: Option<NodeId>) -> Arc<Task> {
+pub(crate) fn on(task: &Arc<Task>, node: Option<NodeId>) -> Arc<Task> {
     Arc::new(Task {
         node,
         ..(**task).clone()

@@ -48,7 +48,7 @@ pub fn update_node(
         node.meta.version,
     )?;
     validate::labels("node", reference, &spec.labels)?;
-    spec.drain = if (state.present_turn(node.id)).is_some_and(|(turn, _)| turn.phase.closes_node()) {
+    spec.drain = if state.reboot_round().is_some_and(|round| round.closes(node.id)) {
         kept_for_reboot(&node, &spec)?
     } else {
         drain(&node, &spec, now)?

@@ -72,7 +72,7 @@ pub fn rebalance_all(
     let chosen = || state.services().filter(|service| is_chosen(service));
     let movable = chosen().filter(|service| even_out::is_movable(state, service));
     let tasks = movable.flat_map(|service| state.tasks_of_service(service.id));
-    let moving = tasks.filter(|t| t.moving > 0 && t.is_live());
+    let moving = tasks.filter(|t| t.is_moving());
     let mut scratch = Scratch::new(state);
     let marked = even_out::mark_all(&mut scratch, &is_chosen, parallelism);
     let keys = moving.chain(&marked).map(|t| Key::Task(t.id)).collect();
