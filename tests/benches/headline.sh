@@ -2,18 +2,20 @@
 # Measures the figures of README.md, docs/performance.md and docs/reference/benchmarks.md, and writes them there. It needs root and a
 # quiet machine.
 #   bash tests/benches/headline.sh [STEP...]      runs these parts, `build`, `render` or `goals`; without a step, all of them
-#   bash tests/benches/headline.sh rswarm nomad docker render-peers      measures the headline, and rewrites only its tables and chart
+#   bash tests/benches/headline.sh rollout-{rswarm,nomad,docker} render-rollout   measures a new image on five hosts, and rewrites only
+#                                                                                 its tables and chart
+#   bash tests/benches/headline.sh rswarm nomad docker render-peers      the same for the figures of three hosts
 #   bash tests/benches/headline.sh pods kubernetes render-pods           the same beside Kubernetes
 #   bash tests/benches/headline.sh ingress render-ingress                the same for the routes
 #   BASE=OLD RSWARM=NEW bash tests/benches/headline.sh PART...           compares two programs in alternating pairs, and rewrites nothing
 #
 # Each part keeps its results in target/bench/headline/PART.json. A figure that a part did not deliver is shown as not measured.
-#   RSWARM=PATH   measures this program in each part that has a daemon; `rswarm` and `pods` then build nothing
+#   RSWARM=PATH   measures this program in each part that has a daemon; `rswarm`, `pods`, `rollout-rswarm` and `waits` then build nothing
 #   NOMAD=PATH    names Nomad, if it is not on the PATH
 #   CNI=FOLDER    names the CNI plugins for Kubernetes, if they are not in /usr/lib/cni
 #   ROUNDS=3      is the number of rounds of each system, each on new hosts
 #   PAIRS=5       is the number of pairs with BASE
-#   OPTIONS=WORDS replaces the options of a bench of cargo, or names measures of three_hosts.sh
+#   OPTIONS=WORDS replaces the options of a bench of cargo, or names measures of three_hosts.sh or five_hosts.sh
 #   PROFILE=bench is the profile of cargo
 set -uo pipefail
 export LC_ALL=C.UTF-8
@@ -30,6 +32,8 @@ read -ra options <<<"${OPTIONS:-}"
 cargo_bench=(cargo bench --workspace --exclude simulator --profile "${PROFILE:-bench}")
 
 SYSTEMS=(rswarm nomad docker)
+# The same systems with a new image on five hosts.
+ROLLOUTS=("${SYSTEMS[@]/#/rollout-}")
 # rswarm and Kubernetes with the same manifests.
 ONE_NODE=(pods kubernetes)
 # The other parts, each with the name and the options of a bench of cargo.
@@ -49,10 +53,10 @@ declare -A BENCHES=(
     [pgbench]="volume pgbench"
 )
 OWN_PARTS=(starts runtime engine pull writes network silent scheduler nodes agents failover)
-PARTS=("${SYSTEMS[@]}" "${ONE_NODE[@]}" "${OWN_PARTS[@]}" ingress)
-# These run the program in RSWARM. No table has the figures of `pgbench`, so it runs only by name.
-WITH_DAEMON=(rswarm pods starts engine pull writes network silent agents failover ingress pgbench)
-STEPS=(build "${PARTS[@]}" pgbench render render-peers render-pods render-ingress goals)
+PARTS=("${ROLLOUTS[@]}" "${SYSTEMS[@]}" "${ONE_NODE[@]}" "${OWN_PARTS[@]}" ingress)
+# These run the program in RSWARM. No table has the figures of `waits` and `pgbench`, so they run only by name.
+WITH_DAEMON=(rollout-rswarm waits rswarm pods starts engine pull writes network silent agents failover ingress pgbench)
+STEPS=(build "${PARTS[@]}" waits pgbench render render-rollout render-peers render-pods render-ingress goals)
 # Seconds after which a bench, or a round of a system, is ended.
 LIMIT=1800
 
@@ -98,14 +102,18 @@ interrupted() {
 
 # Runs a part of a comparison: PART OUTPUT.
 run_system() {
-    local program=${RSWARM:-} system=${1/pods/rswarm} script=three_hosts round status=0
-    [[ " ${ONE_NODE[*]} " != *" $1 "* ]] || script=one_node
+    local program=${RSWARM:-} system=$1 script=three_hosts measures=("${options[@]}") round status=0
+    case $1 in
+    pods | kubernetes) system=${1/pods/rswarm} script=one_node ;;
+    rollout-*) system=${1#rollout-} script=five_hosts measures=("${options[@]:-new_image}") ;;
+    waits) system=rswarm script=five_hosts ;;
+    esac
     if [ "$system" = rswarm ] && [ -z "$program" ]; then
         [ -n "${built:-}" ] || build || return
         program=$built
     fi
     for ((round = 0; round < ${ROUNDS:-3}; round++)); do
-        limited "$2" env RSWARM="$program" bash "tests/benches/$script.sh" "$system" "${options[@]}" || status=1
+        limited "$2" env RSWARM="$program" bash "tests/benches/$script.sh" "$system" "${measures[@]}" || status=1
     done
     return "$status"
 }

@@ -31,14 +31,22 @@ make_hosts() {
         [ -L "$folder" ] || [[ $root = */apart-* ]] || umount -l "$folder"
     done
     ip link add name switch up type bridge
-    for host in "${HOSTS[@]}"; do
-        mkdir "$work/$host"
-        ip netns add "h$host"
-        ip link add name "port$host" up master switch type veth peer name eth0 netns "h$host"
-        ip -n "h$host" address add "$(address "$host")/24" dev eth0
-        ip -n "h$host" link set eth0 up
-        ip -n "h$host" link set lo up
-    done
+    for host in "${HOSTS[@]}"; do attach_host "$host"; done
+}
+
+attach_host() {
+    mkdir "$work/$1"
+    ip netns add "h$1"
+    ip link add name "port$1" up master switch type veth peer name eth0 netns "h$1"
+    ip -n "h$1" address add "$(address "$1")/24" dev eth0
+    ip -n "h$1" link set eth0 up
+    ip -n "h$1" link set lo up
+}
+
+# Limits the link of a host to 1 Gbit/s in each direction. It fails if the kernel lacks tbf.
+limit_link() {
+    local limit=(root tbf rate 1gbit burst 256k latency 50ms)
+    tc qdisc add dev "port$1" "${limit[@]}" && on "$1" tc qdisc add dev eth0 "${limit[@]}"
 }
 
 # The host keeps its link and notices nothing, as when a switch further away fails.
@@ -54,8 +62,9 @@ become() {
         unshare --uts sh -c 'hostname "$0" && exec "$@"' "h$host" "$@"
 }
 
+# HOST [OPTION...]
 start_daemon() {
-    run_daemon "$1" >>"$work/log$1" 2>&1 </dev/null &
+    run_daemon "$@" >>"$work/log$1" 2>&1 </dev/null &
     echo $! >"$work/$1/pid"
     disown
 }

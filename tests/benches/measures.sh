@@ -1,5 +1,5 @@
-# Times and memory for three_hosts.sh and one_node.sh.
-# shellcheck shell=bash disable=SC2154 # Both set `system`, `work` and `outsiders`.
+# Times and memory for three_hosts.sh, five_hosts.sh and one_node.sh.
+# shellcheck shell=bash disable=SC2154 # These scripts set `system`, `work` and `outsiders`.
 
 now_us() { echo "${EPOCHREALTIME/./}"; }
 
@@ -26,6 +26,14 @@ memory_kib() {
     echo "$sum"
 }
 mib_each() { awk -v kib="$1" -v count="$2" 'BEGIN { printf "%.3f", kib / 1024 / count }'; }
+
+# Ends the script unless each argument is in MEASURES.
+check_measures() {
+    local measure
+    for measure in "$@"; do
+        [[ " ${MEASURES[*]} " = *" $measure "* ]] || { echo "there is no measure $measure: choose from ${MEASURES[*]}" >&2; exit 1; }
+    done
+}
 
 # Runs a function until its first failure, and then shows what the daemons said last. `set -e` has no effect before `||`.
 attempt() {

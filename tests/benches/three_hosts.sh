@@ -5,9 +5,9 @@
 #
 # A file in systems/ drives each orchestrator. It defines:
 #   version                          prints the version; fails if the orchestrator is not installed
-#   run_daemon HOST                  becomes the daemon of the host
+#   run_daemon HOST [OPTION...]      becomes the daemon of the host
 #   form_cluster                     joins the running daemons, and gives them the program of the tasks
-#   is_whole                         succeeds if three managers vote and three nodes take tasks
+#   is_whole                         succeeds if three managers vote and all nodes take tasks
 #   leader                           prints the number of the leader's host
 #   write HOST NAME                  stores a small object in the cluster
 #   create NAME TASKS MARK [unwatched], scale NAME TASKS, update NAME MARK, remove NAME     change a service without waiting
@@ -153,9 +153,7 @@ start_cluster() {
     await is_whole
 }
 
-for measure in "$@"; do
-    [[ " ${MEASURES[*]} " = *" $measure "* ]] || { echo "there is no measure $measure: choose from ${MEASURES[*]}" >&2; exit 1; }
-done
+check_measures "$@"
 # shellcheck disable=SC2016 # The shell of busybox expands it.
 [ -n "$(/bin/busybox sh -c 'echo "$EPOCHREALTIME"')" ] || { echo "install busybox-static 1.31 or newer" >&2; exit 1; }
 found=$(version 2>/dev/null) || { echo "$system is not installed: not measured" >&2; exit 0; }

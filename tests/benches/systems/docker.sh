@@ -5,7 +5,7 @@
 . "$here/systems/swarm_commands.sh"
 
 version() { command -v docker >/dev/null && dockerd --version | grep -oE '[0-9]+\.[0-9]+\.[0-9]+'; }
-cli() { env -i PATH="$PATH" HOME="$work" timeout --foreground 30 docker -H "unix://$work/$1/docker.sock" "${@:2}"; }
+cli() { env -i PATH="$PATH" HOME="$work" timeout --foreground "${COMMAND_LIMIT:-30}" docker -H "unix://$work/$1/docker.sock" "${@:2}"; }
 
 run_daemon() {
     # The variable spares each task an attempt to pull its image.

@@ -17,9 +17,9 @@ bind_addr = "$(address "$1")"
 disable_update_check = true
 consul { auto_advertise = false, server_auto_join = false, client_auto_join = false }
 server {
-  enabled = true
+  enabled = $([ "$1" -le 3 ] && echo true || echo false)
   bootstrap_expect = 3
-  server_join { retry_join = ["$(address "$(next_host "$1")")"], retry_interval = "1s" }
+  server_join { retry_join = ["$(address $(($1 % 3 + 1)))"], retry_interval = "1s" }
 }
 client {
   enabled = true
@@ -32,7 +32,7 @@ client {
 }
 plugin "raw_exec" { config { enabled = true } }
 SETTINGS
-    become "$1" "$NOMAD" agent -config "$work/$1/nomad.hcl"
+    become "$1" "$NOMAD" agent -config "$work/$1/nomad.hcl" "${@:2}"
 }
 
 # The daemons find each other, and the tasks use the files of the machine.
@@ -41,7 +41,7 @@ form_cluster() { :; }
 is_whole() {
     local host
     for host in "${HOSTS[@]}"; do
-        api "$host" nodes | jq -e 'map(select(.Status == "ready")) | length == 3' || return
+        api "$host" nodes | jq -e "map(select(.Status == \"ready\")) | length == ${#HOSTS[@]}" || return
     done
     api 1 operator/autopilot/health | jq -e '.Servers | map(select(.Voter and .Healthy)) | length == 3'
 }

@@ -1,4 +1,4 @@
-# Drives rswarm for three_hosts.sh and one_node.sh. The variable RSWARM names the program.
+# Drives rswarm for three_hosts.sh, five_hosts.sh and one_node.sh. The variable RSWARM names the program.
 # shellcheck shell=bash disable=SC2034,SC2154 # It shares variables with three_hosts.sh.
 
 # shellcheck source=tests/benches/systems/swarm_commands.sh
@@ -6,12 +6,12 @@
 RSWARM=${RSWARM:-rswarm}
 
 version() { "$RSWARM" --version | awk '{ print $2 }'; }
-cli() { timeout --foreground 30 "$RSWARM" -H "$work/$1/socket" "${@:2}"; }
+cli() { timeout --foreground "${COMMAND_LIMIT:-30}" "$RSWARM" -H "$work/$1/socket" "${@:2}"; }
 
 run_daemon() {
-    # The name of the dataplane keeps the cgroups of the three daemons apart.
+    # The name of the dataplane keeps the cgroups of the daemons apart.
     become "$1" "$RSWARM" -H "$work/$1/socket" daemon --data-dir "$work/$1/data" --dataplane "h$1" \
-        --docker-socket "$work/$1/docker.sock"
+        --docker-socket "$work/$1/docker.sock" "${@:2}"
 }
 
 start_node() {

@@ -5,23 +5,30 @@
 IMAGE=localhost/task:1
 
 form_cluster() {
-    local host token
+    local host
+    join_hosts
+    for host in "${HOSTS[@]}"; do cli "$host" image import "$work/image.tar" "$IMAGE" >/dev/null; done
+}
+
+# The first three hosts become managers, and the others workers.
+join_hosts() {
+    local host role=manager
     for host in "${HOSTS[@]}"; do
-        await cli "$host" info
-        cli "$host" image import "$work/image.tar" "$IMAGE" >/dev/null
+        cli "$host" info >/dev/null 2>&1 || await cli "$host" info
+        [ "$host" -le 3 ] || role=worker
         if [ "$host" = 1 ]; then
             cli 1 swarm init --advertise-addr "$(address 1)" >/dev/null
-            token=$(cli 1 swarm join-token -q manager)
         else
-            cli "$host" swarm join --token "$token" "$(address 1):2377" >/dev/null
+            cli "$host" swarm join --token "$(cli 1 swarm join-token -q "$role")" "$(address 1):2377" >/dev/null
         fi
     done
 }
 
 is_whole() {
-    local host
-    for host in "${HOSTS[@]}"; do
-        [ "$(cli "$host" node ls --format '{{.Status}} {{.ManagerStatus}}' | grep -cE '^Ready (Leader|Reachable)$')" = 3 ] || return
+    local host nodes
+    for host in "${HOSTS[@]:0:3}"; do
+        nodes=$(cli "$host" node ls --format '{{.Status}} {{.ManagerStatus}}') || return
+        [ "$(grep -cE '^Ready (Leader|Reachable)$' <<<"$nodes")" = 3 ] && [ "$(grep -c ^Ready <<<"$nodes")" = ${#HOSTS[@]} ] || return
     done
 }
 
