@@ -13,8 +13,12 @@ work=$TMPDIR
 # shellcheck source=/dev/null
 . "$here/systems/$1.sh"
 
-make_hosts
-attach_host 4
+if [ ! -d "$work/1" ]; then
+    make_hosts
+    attach_host 4
+    # With cgroup v1, Docker's builder finds its cgroups in the part that `apart` has mounted only in a cgroup namespace.
+    [ "$1" != docker ] || [ -e /sys/fs/cgroup/cgroup.controllers ] || exec unshare --cgroup bash "$0" "$@"
+fi
 for host in "${HOSTS[@]}"; do start_daemon "$host"; done
 mkdir -p "$work/image/bin"
 cp "$(command -v busybox)" "$work/image/bin/"

@@ -11,9 +11,10 @@ from .inputs import Stack
 from .stacks import await_known, deploy
 
 BARE_HOST = "root@192.0.2.4"
-# sshd gets empty folders for everything that rswarm installs. Without /run/systemd, rswarm starts its daemon by itself.
+# sshd gets empty folders for everything that rswarm installs, and an empty home, whose scripts would slow each login.
+# Without /run/systemd, rswarm starts its daemon by itself.
 SSHD = """hostname h4
-for folder in /run /var/lib /var/log /usr/local/bin; do mount -t tmpfs none $folder; done
+for folder in /root /run /var/lib /var/log /usr/local/bin; do mount -t tmpfs none $folder; done
 mkdir /run/sshd
 exec /usr/sbin/sshd -D -f /dev/null -h "$PWD/key" -o "AuthorizedKeysFile=$PWD/key.pub" -o StrictModes=no -o UsePAM=yes"""
 SSH_COPY = "the program through ssh"
