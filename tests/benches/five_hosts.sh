@@ -10,7 +10,7 @@
 #   built_image   updates them to such an image that only the first host has
 #   logs          runs `stack logs --tail 1` and `service ls` with 100 services
 #
-# A file in rollouts/ adds these functions to the driver in systems/:
+# A file in rollouts/ extends the driver in systems/. Together they define:
 #   start_daemons     starts the daemons, which trust the registry, and joins them
 #   serve IMAGE       creates the service, which each host serves at PORT
 #   roll_out IMAGE    updates the service, and returns when the orchestrator's own command does
@@ -33,6 +33,8 @@ TASKS=10 PORT=8080
 RATE=20
 # Seconds after which a wait fails, and a command. Nomad's update takes about a third of the latter.
 PATIENCE=90 COMMAND_LIMIT=450
+# The programs that a run needs. A driver adds its own.
+NEEDS=(docker-registry tc)
 work=$TMPDIR
 
 # shellcheck source=tests/benches/hosts.sh
@@ -169,8 +171,10 @@ start_cluster() {
 check_measures "$@"
 chosen=("$@")
 [ $# != 0 ] || chosen=("${MEASURES[@]}")
-command -v docker-registry >/dev/null || { echo "docker-registry is missing: apt-get install docker-registry" >&2; exit 1; }
-found=$(version) || { echo "$system, or a program that it needs, is not installed: not measured" >&2; exit 0; }
+found=$(version 2>/dev/null) || { echo "$system is not installed: not measured" >&2; exit 0; }
+for program in "${NEEDS[@]}"; do
+    command -v "$program" >/dev/null || { echo "$program is missing: install it to measure $system" >&2; exit 1; }
+done
 echo "version $found"
 attempt start_cluster
 status=$?

@@ -5,7 +5,7 @@
 #
 # A file in systems/ drives each orchestrator. It defines:
 #   version                          prints the version; fails if the orchestrator is not installed
-#   run_daemon HOST [OPTION...]      becomes the daemon of the host
+#   run_daemon HOST                  becomes the daemon of the host
 #   form_cluster                     joins the running daemons, and gives them the program of the tasks
 #   is_whole                         succeeds if three managers vote and all nodes take tasks
 #   leader                           prints the number of the leader's host

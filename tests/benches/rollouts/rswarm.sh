@@ -11,5 +11,4 @@ start_daemons() {
     join_hosts
 }
 
-serve() { cli 1 service create -d --name web --replicas "$TASKS" --publish "$PORT:80" "$1" >/dev/null; }
-roll_out() { cli 1 service update -q --image "$1" web; }
+serve() { create_web "$1" --publish "$PORT:80"; }

@@ -1,4 +1,4 @@
-# Drives Docker Engine in swarm mode for three_hosts.sh. It needs `dockerd` and `docker` on the PATH (Debian: docker.io).
+# Drives Docker Engine in swarm mode for three_hosts.sh and five_hosts.sh. It needs `dockerd` and `docker` on the PATH (Debian: docker.io).
 # shellcheck shell=bash disable=SC2034,SC2154 # It shares variables with three_hosts.sh.
 
 # shellcheck source=tests/benches/systems/swarm_commands.sh

@@ -48,3 +48,7 @@ scale() { cli 1 service scale -d "$1=$2" >/dev/null; }
 update() { cli 1 service update -d --no-resolve-image --args "/bin/busybox sh /task $2" "$1" >/dev/null; }
 remove() { cli 1 service rm "$1" >/dev/null; }
 is_settled() { cli 1 service ls --format '{{.Name}} {{.Replicas}}' | grep -E "^$1 ([0-9]+)/\1\$"; }
+
+# The service of five_hosts.sh: IMAGE OPTION...
+create_web() { cli 1 service create -d --name web --replicas "$TASKS" "${@:2}" "$1" >/dev/null; }
+roll_out() { cli 1 service update -q --image "$1" web; }
