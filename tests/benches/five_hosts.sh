@@ -31,8 +31,8 @@ HOSTS=(1 2 3 4 5) REGISTRY_HOST=6 CLIENT_HOST=7
 TASKS=10 PORT=8080
 # Requests of each client in a second. Each host has one client.
 RATE=20
-# Seconds after which a wait fails, and a command. Nomad's update takes about a third of the latter.
-PATIENCE=90 COMMAND_LIMIT=450
+# Seconds after which a wait fails, and a command. Nomad's update takes minutes.
+PATIENCE=90 COMMAND_LIMIT=900
 # The programs that a run needs. A driver adds its own.
 NEEDS=(docker-registry tc)
 work=$TMPDIR
