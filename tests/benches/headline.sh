@@ -197,6 +197,13 @@ fill() {
     printf '%s\n\n%s\n\n%s\n' "${page%%"$begin"*}$begin" "$text" "$end${page#*"$end"}" >"$1" && echo "== wrote the block $2 of $1" >&2
 }
 
+render_rollout() {
+    local chart
+    have_run "${ROLLOUTS[@]}" || return 0
+    chart=$(report chart rollout_chart "${ROLLOUTS[@]}") && echo "$chart" >docs/rollout.svg &&
+        fill docs/performance.md rollout "${ROLLOUTS[@]}" && fill README.md headline_rollout "${ROLLOUTS[@]}"
+}
+
 render_peers() {
     local chart
     have_run "${SYSTEMS[@]}" || return 0
@@ -243,7 +250,7 @@ failed=()
 for step in "$@"; do
     case $step in
     build) build || fail "the build failed" ;;
-    render) { render_peers && render_pods && render_own && render_ingress; } || failed+=(render) ;;
+    render) { render_rollout && render_peers && render_pods && render_own && render_ingress; } || failed+=(render) ;;
     render-*) "${step/-/_}" || failed+=("$step") ;;
     goals) report goals goals "${PARTS[@]}" || failed+=(goals) ;;
     *) "$action" "$step" || failed+=("$step") ;;

@@ -22,25 +22,32 @@ def bars($row; $systems; $x; $y):
   | ($row.headline | text($x; $y + size.line; true)),
     (range($systems | length) as $at
       | ($y + size.line * ($at + 2)) as $base
+      | ([failed_requests($systems[$at].id; $row.measure) | values | "; \(.) requests failed"] | add) as $failed
       | ($at == 0) as $is_own
       | ($values[$at] | if . then [. / ($values | max) * size.longest | round, 2] | max else null end) as $width
       | ($systems[$at].name | text($x; $base; false)),
         ($width // empty | "<rect x=\"\($x + size.names)\" y=\"\($base - size.bar + 2)\" width=\"\(.)\" height=\"\(size.bar)\""
           + " class=\"\(if $is_own then "own" else "peer" end)\"/>"),
-        ($values[$at] | quantity($row.unit) | text($x + size.names + ($width // -6) + 6; $base; $is_own and $width != null)));
+        ($values[$at] | quantity($row.unit) + $failed | text($x + size.names + ($width // -6) + 6; $base; $is_own and $width != null)));
 
-def chart:
-  systems(compared_rows) as $systems
-  | [compared_rows[] | select(.headline)] as $rows
-  | (size.margin + 2 * size.column) as $width
+def draw($rows; $systems; $caption):
+  (size.margin + 2 * size.column) as $width
   | (size.top + ($rows | length / 2 | ceil) * size.group + size.line + size.margin) as $height
   | "<svg xmlns=\"http://www.w3.org/2000/svg\" width=\"\($width)\" height=\"\($height)\""
     + " viewBox=\"0 0 \($width) \($height)\" role=\"img\">",
     "<title>rswarm compared with Nomad and Docker</title>",
     style,
     "<rect x=\"0.5\" y=\"0.5\" width=\"\($width - 1)\" height=\"\($height - 1)\" rx=\"6\" class=\"card\"/>",
-    ("Three managers on one machine. Shorter is better; each group has its own scale." | text(size.margin; size.margin + 10; false)),
+    ($caption | text(size.margin; size.margin + 10; false)),
     (range($rows | length) as $at
       | bars($rows[$at]; $systems; size.margin + $at % 2 * size.column; size.top + ($at / 2 | floor) * size.group)),
     ([(machine // empty) + ".", docker_note] | join(" ") | text(size.margin; $height - size.margin; false)),
     "</svg>";
+
+def chart:
+  draw([compared_rows[] | select(.headline)]; systems(compared_rows);
+    "Three managers on one machine. Shorter is better; each group has its own scale.");
+
+def rollout_chart:
+  rollouts
+  | draw([rollout_row]; systems([rollout_row]); "Five hosts on one machine, default settings, until the command returns. Shorter is better.");

@@ -51,6 +51,15 @@ def share_of($peer; $measure):
   | [figure(if $peer == "best" then "nomad", "docker" else $peer end; $measure) | values] | min
   | if $own and . and . > 0 then $own / . else null end;
 
+# The results of five_hosts.sh, each under the name of its system.
+def rollouts: map(select(.part | startswith("rollout-")) | .part |= ltrimstr("rollout-"));
+
+# A count of all rounds together, because a median would hide the failed requests of one. Null if it is not measured.
+def total($part; $field): rounds($part; $field) | add;
+
+def failed_requests($part; $measure):
+  [total($part; "\($measure)_failed", "\($measure)_requests")] | if all then map(with_commas) | join(" of ") else null end;
+
 def share_of_kubernetes($measure): [figure("pods", "kubernetes"; $measure)] | if all then .[0] / .[1] else null end;
 
 # The name of a row, in which {FIELD} stands for another figure of its part.

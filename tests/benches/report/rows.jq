@@ -1,12 +1,18 @@
 # The measured figures with their methods and goals. Only `headline.sh goals` shows the goals.
 
+# The figure of five_hosts.sh, in the form of `compared_rows`. Its clients must also lose no request.
+def rollout_row:
+  {measure: "new_image", unit: "s", headline: "Update 10 tasks to a new image of 200 MiB, under clients",
+   what: "update 10 tasks to a new image", goal: {peer: "best", share: 0.5},
+   method: "default settings, until the command returns; a new layer of 200 MiB from a registry"};
+
 # Figures of three_hosts.sh. Less is better. A goal bounds rswarm's share of the figure of one peer, or of the best one.
 # A row with a short `headline` also stands in the README and the chart.
 def compared_rows: [
   {measure: "scale_51", unit: "s", headline: "Scale a service from 0 to 51 tasks",
    what: "scale a service from 0 to 51 tasks", goal: {peer: "nomad", share: (1 / 25)},
    method: "from the command until the last task runs"},
-  {measure: "update_10", unit: "s", headline: "Update 10 tasks, default settings",
+  {measure: "update_10", unit: "s",
    what: "update 10 tasks", goal: {peer: "docker", share: 0.4},
    method: "the same; each system watches new tasks as it does by default"},
   {measure: "update_20", unit: "s", headline: "Update 20 tasks one by one, without watching them",

@@ -1,5 +1,5 @@
-# Writes the blocks of README.md (`headline`, `headline_pods`), docs/performance.md (`peers`, `pods`, `daily`, `proxies`) and
-# docs/reference/benchmarks.md (`figures`, `routes`).
+# Writes the blocks of README.md (`headline_rollout`, `headline`, `headline_pods`), docs/performance.md (`rollout`, `peers`, `pods`,
+# `daily`, `proxies`) and docs/reference/benchmarks.md (`figures`, `routes`).
 include "results";
 include "rows";
 
@@ -8,18 +8,35 @@ def head: line, "|" + (map("---|") | add);
 
 def origin: "Machine: \(machine). Date: \(map(.date) | unique | join(", ")).";
 
+def compared_head($systems): ["figure", $systems[].name, "compared with the better one", "method"] | head;
+
+def compared_line($row; $systems): [
+  $row.what,
+  (rounds($systems[].id; $row.measure) | (median | quantity($row.unit)) + if length > 1 then " (\(length))" else "" end),
+  (share_of("best"; $row.measure) | if . then share else "–" end),
+  $row.method
+] | line;
+
+def versions($systems):
+  "Versions: \([$systems[] as {$id, $name} | "\($name / " " | first) \(part($id).version // "not measured")"] | join(", ")).", docker_note;
+
 def peers:
   systems(compared_rows) as $systems
-  | (["figure", $systems[].name, "compared with the better one", "method"] | head),
-    (compared_rows[] as $row | [
-      $row.what,
-      (rounds($systems[].id; $row.measure) | (median | quantity($row.unit)) + if length > 1 then " (\(length))" else "" end),
-      (share_of("best"; $row.measure) | if . then share else "–" end),
-      $row.method
-    ] | line),
-    "", origin,
-    "Versions: \([$systems[] as {$id, $name} | "\($name / " " | first) \(part($id).version // "not measured")"] | join(", ")).",
-    docker_note;
+  | compared_head($systems), compared_line(compared_rows[]; $systems), "", origin, versions($systems);
+
+def failed_cells($systems): $systems[].id as $id | failed_requests($id; rollout_row.measure) // "not measured";
+
+# Sentences on the parts of the set-up that depend on the kernel.
+def rollout_notes:
+  (select(any(.[].figures.links_limited[]?; . == 0)) | "The kernel lacks tbf, so the links had no limit."),
+  (select(figure("nomad"; "behind_nginx")) | "Nomad has no load balancer, so nginx stands before its tasks."),
+  (select(figure("docker"; "behind_nginx")) | "Docker's routing mesh is not measured: this kernel lacks IPVS, so nginx takes its place.");
+
+def rollout:
+  rollouts | systems([rollout_row]) as $systems
+  | compared_head($systems), compared_line(rollout_row; $systems),
+    (["failed requests", failed_cells($systems), "–", "sum of all rounds; a client for each host, and a new connection for each request"] | line),
+    "", origin, versions($systems), rollout_notes;
 
 def has_pods: [pod_rows[] as $row | share_of_kubernetes($row.measure)] | all;
 def pod_columns: "rswarm", (["Kubernetes", part("kubernetes").version // empty] | join(" "));
@@ -63,9 +80,17 @@ def proxies:
       | [$row.what, (($names | keys_unsorted[]) as $proxy | figure("ingress"; "\($proxy)_\($row.field)") | quantity($row.unit))] | line),
     "", origin;
 
+def headline_line($row; $systems): [$row.headline, (figure($systems[].id; $row.measure) | quantity($row.unit))] | line;
+
+def headline_rollout:
+  rollouts | systems([rollout_row]) as $systems
+  | (["five hosts, default settings, until the command returns", $systems[].name] | head),
+    headline_line(rollout_row; $systems),
+    (["Failed requests", failed_cells($systems)] | line),
+    "", "Machine: \(machine).", docker_note, rollout_notes;
+
 def headline:
   systems(compared_rows) as $systems
   | (["three managers on one machine", $systems[].name] | head),
-    (compared_rows[] as $row | select($row.headline)
-      | [$row.headline, (figure($systems[].id; $row.measure) | quantity($row.unit))] | line),
+    headline_line(compared_rows[] | select(.headline); $systems),
     (select(length > 0) | "", "Machine: \(machine).", docker_note);
