@@ -4,6 +4,7 @@ import json
 import os
 import shutil
 import subprocess
+import time
 from pathlib import Path
 
 from .bench import FLOOR, Bench, run
@@ -38,6 +39,8 @@ def images_and_containers(bench: Bench) -> None:
         write_folder(bench, context / "files")
         shutil.copytree("image/bin", context / "bin", symlinks=True)
         (context / "Dockerfile").write_text("FROM scratch\nCOPY bin /bin\nCOPY files /files\nRUN cat /bin/busybox >/copy\n")
+        # A builder must read a file again if it was less than 2 s old, because its time might hide a change.
+        time.sleep(3)
         with bench.timed(COPY, FLOOR):
             run(["cp", "-r", f"{context}/files", f"{context}-copy"])
         images(bench, way, context)

@@ -25,8 +25,9 @@ class Row:
     reference_seconds: Pair | None
     # The worse one of both sizes.
     ratio: float | None = None
-    # The same for CPU time at the large size. Other work on the machine changes it less.
+    # The ratio of the CPU times at the large size. Other work on the machine changes it less.
     cpu_ratio: float | None = None
+    # Large / small; in CPU time if a fixed wait would hide it.
     growth: float | None = None
     marks: list[str] = field(default_factory=list)
 
@@ -60,6 +61,7 @@ def rows(samples: list[Sample], sizes: tuple[int, int]) -> list[Row]:
         if seconds and cpu:
             row.growth = growth(cpu if wait else seconds)
             row.marks += [f"grows more than {GROWTH_MAX} ×"] * (row.growth > GROWTH_MAX)
+        row.marks += ["failed"] * any(each.error for each in found)
         result.append(row)
     return sorted(result, key=lambda row: -(row.ratio or 0))
 
