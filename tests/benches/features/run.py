@@ -45,7 +45,7 @@ def measure(group: str, system: str, program: str, size: int, seed: int) -> list
     """Runs a group in a new cluster, which ends with it."""
     began = time.monotonic()
     cluster = [str(HERE.parents[2] / ".ci/apart"), "bash", str(HERE / "cluster.sh"), "docker" if system == "docker" else "rswarm"]
-    inside = [sys.executable, str(HERE / "run"), "--inside", group, system, program, str(size), str(seed)]
+    inside = [sys.executable, str(HERE / "run.py"), "--inside", group, system, program, str(size), str(seed)]
     ended = subprocess.run(cluster + inside, env=os.environ | {"RSWARM": program}, stdout=subprocess.PIPE, text=True, check=False)
     samples = [Sample(**json.loads(line)) for line in ended.stdout.splitlines()]
     if ended.returncode:
