@@ -7,7 +7,8 @@
 //!
 //! The part `large` runs only by name. It compares the file systems in `DISKS` (default `ext4 btrfs`; options follow a comma) at the sizes in
 //! `GB` (default `1 10`), with `MINUTES` of pgbench (default 2). Each disk is a sparse file of `DISK_GB` (default twice the size, plus 6).
-//! It needs loop devices and 45 GB.
+//! It needs loop devices and 45 GB. The part `large-move` is the same without the figures of the syncs. With `UPGRADE_TO=PATH`, both then
+//! upgrade the cluster to that program, and measure the moves of the same database again.
 #![allow(
     clippy::unwrap_used,
     clippy::disallowed_methods,
@@ -19,6 +20,8 @@
 mod bed;
 #[path = "volume/database.rs"]
 mod database;
+#[path = "volume/downtime.rs"]
+mod downtime;
 #[path = "volume/large.rs"]
 mod large;
 #[path = "volume/memory.rs"]
@@ -34,7 +37,7 @@ type DatabasePart = (&'static str, fn(&Site));
 const DATABASE_PARTS: [DatabasePart; 8] = [
     ("copy", database::first_copy),
     ("delta", database::delta),
-    ("move", database::downtime),
+    ("move", |site| downtime::measure(site, "", || ())),
     ("backup", database::backup),
     ("pause", database::pause),
     ("pgbench", database::speed),
@@ -53,7 +56,7 @@ fn main() {
     for name in &named {
         let is_known = DATABASE_PARTS.iter().any(|(part, _)| part == name);
         assert!(
-            is_known || ["bytes", "files", "backup-memory", "large"].contains(&name.as_str()),
+            is_known || ["bytes", "files", "backup-memory", "large", "large-move"].contains(&name.as_str()),
             "{name} is no part"
         );
     }
@@ -74,8 +77,8 @@ fn main() {
             figures.extend(site.end());
         }
     }
-    if is_named("large") {
-        figures.extend(large::measure());
+    if is_named("large") || is_named("large-move") {
+        figures.extend(large::measure(!is_named("large")));
     }
     println!("{}", serde_json::Value::Object(figures));
 }

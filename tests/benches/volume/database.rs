@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::sleep;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use crate::site::{PASSWORD, SERVICE, Site, VOLUME, median, run, scaled, seconds};
 
@@ -16,8 +16,6 @@ const IMAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/program/datab
 /// The scale of pgbench that gives 1 GB.
 const SCALE: u64 = 64;
 const ROUNDS: usize = 3;
-/// A move ends when its service has run for so long.
-const WATCH_S: f64 = 1.0;
 
 /// A client program of PostgreSQL.
 fn client(site: &Site, program: &str) -> Command {
@@ -52,20 +50,20 @@ fn answers(socket: &Path) -> bool {
     asked.is_ok() && reply == *b"R"
 }
 
-pub(crate) fn wait_for_answer(site: &Site) {
+fn wait_for_answer(site: &Site) {
     site.wait("the database answers", || answers(&site.path("socket")));
 }
 
 pub(crate) fn start(site: &Site, gigabytes: u64) {
     for host in [2, 3] {
         site.bed
-            .ok(host, &format!("image build -q -t databases:1 {IMAGE}"))
+            .ok(host, &format!("image build -q -t localhost/databases:1 {IMAGE}"))
             .unwrap();
     }
     fs::create_dir(site.path("socket")).unwrap();
     fs::set_permissions(site.path("socket"), fs::Permissions::from_mode(0o777)).unwrap();
     // With the least WAL, the load of the tables writes none, and the volume is as large as they are.
-    let keys = "image: databases:1\n    command: [postgres-server, -c, wal_level=minimal, -c, max_wal_senders=0]\n    \
+    let keys = "image: localhost/databases:1\n    command: [postgres-server, -c, wal_level=minimal, -c, max_wal_senders=0]\n    \
                 environment: {PGHOST: /socket, PGDATA: /data/tables, WAL_SEGMENT_MB: 16}\n    stop_grace_period: 60s";
     site.deploy(keys, "data:/wal, /usr:/usr:ro, ./socket:/socket");
     wait_for_answer(site);
@@ -185,18 +183,29 @@ pub(crate) fn delta(site: &Site) {
     });
 }
 
-/// The longest time in which the database accepts no connection, from the start of the work until it answers afterwards.
-pub(crate) fn longest_silence(site: &Site, work: impl FnOnce()) -> f64 {
+/// A time in which the database accepts no connection.
+#[derive(Clone, Copy)]
+pub(crate) struct Silence {
+    /// The time of the last answer before it.
+    pub(crate) began: SystemTime,
+    /// The time from the start of the work until that answer.
+    pub(crate) after: Duration,
+    pub(crate) seconds: f64,
+}
+
+/// The longest silence from the start of the work until the database answers afterwards.
+pub(crate) fn longest_silence(site: &Site, work: impl FnOnce()) -> Silence {
     let (socket, is_done) = (site.path("socket"), AtomicBool::new(false));
-    std::thread::scope(|scope| {
+    let (first, first_time) = (Instant::now(), SystemTime::now());
+    let (length, last) = std::thread::scope(|scope| {
         let watcher = scope.spawn(|| {
-            let (mut longest, mut last) = (Duration::ZERO, Instant::now());
+            let (mut longest, mut last) = ((Duration::ZERO, first), first);
             while last.elapsed() < Duration::from_secs(120) {
                 let was_done = is_done.load(Ordering::SeqCst);
                 if answers(&socket) {
-                    (longest, last) = (longest.max(last.elapsed()), Instant::now());
+                    (longest, last) = (longest.max((last.elapsed(), last)), Instant::now());
                     if was_done {
-                        return longest.as_secs_f64();
+                        return longest;
                     }
                 }
                 sleep(Duration::from_millis(20));
@@ -206,34 +215,22 @@ pub(crate) fn longest_silence(site: &Site, work: impl FnOnce()) -> f64 {
         work();
         is_done.store(true, Ordering::SeqCst);
         watcher.join().unwrap()
-    })
+    });
+    let after = last - first;
+    Silence {
+        began: first_time + after,
+        after,
+        seconds: length.as_secs_f64(),
+    }
 }
 
+/// The seconds for which a restart under load silences the database. The load goes on for `further_load` before it.
 pub(crate) fn restart(site: &Site, further_load: Duration) -> f64 {
+    let update = || drop(site.ok(&format!("service update -q --force {SERVICE}")));
     under_load(site, || {
         sleep(further_load);
-        longest_silence(site, || {
-            drop(site.ok(&format!("service update -q --force {SERVICE}")))
-        })
+        longest_silence(site, update).seconds
     })
-}
-
-pub(crate) fn downtime(site: &Site) {
-    let (mut moves, mut restarts, mut late_restarts) = (Vec::new(), Vec::new(), Vec::new());
-    for _ in 0..ROUNDS {
-        let mut whole = 0.0;
-        let silence = under_load(site, || longest_silence(site, || whole = move_volume(site)));
-        moves.push(silence);
-        restarts.push(restart(site, Duration::ZERO));
-        // The load goes on while a move copies, and PostgreSQL writes all those pages when it stops.
-        late_restarts.push(restart(
-            site,
-            Duration::from_secs_f64(f64::max(whole - silence - WATCH_S, 0.0)),
-        ));
-    }
-    site.note("restart_after_equal_load_s", median(late_restarts));
-    println!("moves {moves:.2?} s, restarts {restarts:.2?} s");
-    site.compare("move_downtime_s", median(moves), "restart", median(restarts));
 }
 
 /// The first backup also makes the repository and renews the mirror. The second comes after 1,000 transactions.

@@ -4,9 +4,9 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::process::Command;
-use std::time::Duration;
 
-use crate::database::{self, longest_silence, move_volume, rate, restart, under_load, wait_for_answer};
+use crate::database::{self, rate, under_load};
+use crate::downtime;
 use crate::site::{SERVICE, Site, median, run, scaled};
 
 const ROUNDS: usize = 3;
@@ -17,7 +17,8 @@ fn choices(variable: &str, default: &str) -> Vec<String> {
     text.split_whitespace().map(Into::into).collect()
 }
 
-pub(crate) fn measure() -> serde_json::Map<String, serde_json::Value> {
+/// `only_moves` leaves out the figures of the syncs.
+pub(crate) fn measure(only_moves: bool) -> serde_json::Map<String, serde_json::Value> {
     let mut figures = serde_json::Map::new();
     for size in choices("GB", "1 10") {
         for disk in choices("DISKS", "ext4 btrfs") {
@@ -27,8 +28,14 @@ pub(crate) fn measure() -> serde_json::Map<String, serde_json::Value> {
             site.set("max_pause=10m");
             site.add_standby("standby.interval=60s");
             speed(&site, &name);
-            syncs(&site, &name, disk.starts_with("btrfs"));
+            if !only_moves {
+                syncs(&site, &name, disk.starts_with("btrfs"));
+            }
             moves(&site, &name);
+            if let Some(program) = std::env::var_os("UPGRADE_TO") {
+                site.upgrade(program.as_ref());
+                moves(&site, &format!("{name}_upgraded"));
+            }
             site.ok(&format!("service scale {SERVICE}=0"));
             // Otherwise the end of the last process would wait for these writes.
             rustix::fs::sync();
@@ -57,6 +64,9 @@ fn mount_disk(folder: &Path, disk: &str, gigabytes: u64) {
 /// Transactions a second without a limit, in spans of two rounds, for `MINUTES`.
 fn speed(site: &Site, name: &str) {
     let minutes: u64 = choices("MINUTES", "2")[0].parse().unwrap();
+    if minutes == 0 {
+        return;
+    }
     let rates = Vec::from_iter((0..minutes.div_ceil(2)).map(|_| rate(site, scaled(120))));
     println!("{name}: {rates:.0?} transactions/s");
     let mean = |rates: &[f64]| rates.iter().sum::<f64>() / rates.len() as f64;
@@ -136,31 +146,11 @@ fn syncs(site: &Site, name: &str, is_btrfs: bool) {
     site.set("standby.interval=60s");
 }
 
-/// The downtime of a move. The logs of both workers go to stderr, with the time of each step.
+/// The downtime of a move to the standby.
 fn moves(site: &Site, name: &str) {
-    let (mut moves, mut restarts) = (Vec::new(), Vec::new());
-    for _ in 0..ROUNDS {
-        // This writes the pages of the load before, which would delay the next stop.
-        restart(site, Duration::ZERO);
-        restarts.push(restart(site, Duration::ZERO));
-        site.add_standby("standby.interval=60s");
-        let workers = [site.home(), site.other()].map(|number| site.bed.host(number));
-        let logged = workers.map(|host| host.whole_log().lines().count());
-        moves.push(under_load(site, || {
-            longest_silence(site, || _ = move_volume(site))
-        }));
-        wait_for_answer(site);
-        for (host, logged) in workers.into_iter().zip(logged) {
-            for line in host.whole_log().lines().skip(logged) {
-                eprintln!("h{} {line}", host.number);
-            }
-        }
-    }
-    println!("{name}: moves {moves:.2?} s, restarts {restarts:.2?} s");
-    site.compare(
-        &format!("{name}_move_downtime_s"),
-        median(moves),
-        "restart",
-        median(restarts),
-    );
+    downtime::measure(site, &format!("{name}_"), || {
+        // The short interval only spares the wait for the next sync.
+        site.add_standby("standby.interval=10s");
+        site.set("standby.interval=60s");
+    });
 }

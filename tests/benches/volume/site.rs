@@ -75,6 +75,16 @@ impl Site {
         }
     }
 
+    /// Restarts each daemon with another program.
+    pub(crate) fn upgrade(&self, program: &Path) {
+        for host in self.bed.hosts.all() {
+            host.stop();
+            host.install(program);
+            host.start().unwrap();
+        }
+        self.bed.settled(1, 2).map_err(|e| text_of(&e)).unwrap();
+    }
+
     /// Types a line on the manager.
     pub(crate) fn ok(&self, line: &str) -> String {
         let words: Vec<&str> = line.split(' ').collect();
