@@ -14,6 +14,7 @@ use crate::progress::CopyProgress;
 use crate::wire::SegmentDelta;
 
 /// A segment that differs.
+#[derive(Clone)]
 pub(crate) struct NeededSegment {
     /// The position of its file in the wanted manifest.
     pub entry: u64,
@@ -23,7 +24,7 @@ pub(crate) struct NeededSegment {
     /// The hashes of the blocks that the copy has.
     pub present: Vec<Hash>,
     /// Absent: the source is live, so any data is right.
-    wanted: Option<Hash>,
+    pub wanted: Option<Hash>,
 }
 
 /// The checked blocks for a segment.

@@ -9,7 +9,7 @@ use std::time::SystemTime;
 
 use prost::Message;
 
-use crate::blocks::{PAGE, SEGMENT, ZERO};
+use crate::blocks::{BLOCK, PAGE, SEGMENT, ZERO};
 use crate::delta::{NeededSegment, NeededSegments, SegmentPatch};
 use crate::entry::{Entry, FolderTotals, is_inside, order, split_path};
 use crate::error::{Attempt, CopyError, Result, invalid};
@@ -17,6 +17,7 @@ use crate::manifest::{FolderManifest, RecordFile, unnamed_file};
 use crate::patch::SpaceGuard;
 use crate::progress::{CopyProgress, join, spread};
 use crate::refine::{add_page_hints, fill_in_known_pages, is_worth_refining};
+use crate::renamed::{OwnSegment, RenamedSegments};
 use crate::tree::FileTree;
 use crate::wire::{
     self, EntriesRange, PARTS_MAX, PAYLOAD_MAX, SegmentDelta, SegmentRequest, SourceAnswer, SourceLink,
@@ -25,10 +26,29 @@ use crate::wire::{
 
 /// Requests that wait for their answers at the same time. Each holds at most one segment of data.
 const IN_FLIGHT: usize = 8;
+/// One request asks which blocks differ in so many bytes. A database changes a few blocks in nearly each segment.
+const LISTED_BYTES: u64 = 64 * SEGMENT;
 /// Maximum number of pages in a manifest. That is about 60 million names.
 const PAGES_MAX: u64 = 1 << 20;
 /// Maximum bytes of the entries of a manifest.
 const ENTRIES_BYTES_MAX: u64 = 16 << 30;
+
+/// A needed segment, and what the receiver knows before it asks for the data.
+struct PlannedSegment {
+    need: NeededSegment,
+    /// The blocks that differ, if the source was asked for them.
+    differing: Option<SegmentDelta>,
+    /// The same data under an old name.
+    renamed: Option<OwnSegment>,
+}
+
+impl PlannedSegment {
+    /// The most data that the source may send. One block stands for the memory of the hashes.
+    fn bytes(&self) -> usize {
+        let listed = |delta: &SegmentDelta| delta.blocks.len().max(1).saturating_mul(BLOCK);
+        (self.differing.as_ref().map_or(usize::MAX, listed)).min(self.need.length)
+    }
+}
 
 /// The requests of one pull.
 pub(crate) struct Fetcher<'a> {
@@ -164,21 +184,49 @@ impl<'a> Fetcher<'a> {
         }
     }
 
+    /// Asks in one request which blocks differ in the segments that the receiver has in part.
+    fn list_differences(&self, plans: &mut [PlannedSegment]) -> Result<()> {
+        let plans = Vec::from_iter(plans.iter_mut().filter(|plan| is_worth_refining(&plan.need)));
+        if !plans.is_empty() {
+            let listed = self.ask(SourceRequest {
+                segments: plans.iter().map(|plan| self.request_for(&plan.need)).collect(),
+                is_listing: true,
+                ..SourceRequest::default()
+            })?;
+            for (plan, differing) in plans.into_iter().zip(listed.deltas) {
+                plan.differing = Some(differing);
+            }
+        }
+        Ok(())
+    }
+
     /// Fetches some segments with as many requests as their blocks need.
-    fn patches(&self, tree: &FileTree, needs: Vec<NeededSegment>) -> Result<Vec<SegmentPatch>> {
-        let mut segments = self.requests_for(tree, &needs)?;
-        let (mut needs, mut patches, mut partial) =
-            (VecDeque::from(needs), Vec::new(), SegmentDelta::default());
-        while !needs.is_empty() {
+    fn patches(&self, tree: &FileTree, plans: Vec<PlannedSegment>) -> Result<Vec<SegmentPatch>> {
+        if let [
+            PlannedSegment {
+                need,
+                renamed: Some(own),
+                ..
+            },
+        ] = plans.as_slice()
+            && let Some(patch) = own.patch_for(need, tree)
+        {
+            return Ok(vec![patch]);
+        }
+        let mut segments = self.requests_for(tree, &plans)?;
+        let (mut plans, mut patches, mut partial) =
+            (VecDeque::from(plans), Vec::new(), SegmentDelta::default());
+        while !plans.is_empty() {
             let answer = self.ask(SourceRequest {
                 segments: segments.clone(),
                 ..SourceRequest::default()
             })?;
             let count = answer.deltas.len();
-            if count == 0 || count > needs.len() {
+            if count == 0 || count > plans.len() {
                 return invalid("other segments than were asked for");
             }
             for (index, mut delta) in answer.deltas.into_iter().enumerate() {
+                let (need, bytes) = (&plans[0].need, plans[0].bytes());
                 partial.blocks.append(&mut delta.blocks);
                 partial.zero_blocks.append(&mut delta.zero_blocks);
                 partial.known_pages.append(&mut delta.known_pages);
@@ -187,18 +235,18 @@ impl<'a> Fetcher<'a> {
                 } else {
                     partial
                         .data
-                        .reserve_exact(needs[0].length.saturating_sub(partial.data.len()));
+                        .reserve_exact(bytes.saturating_sub(partial.data.len()));
                     partial.data.append(&mut delta.data);
                 }
-                let blocks = needs[0].present.len();
-                if partial.data.len() > needs[0].length
+                let blocks = need.present.len();
+                if partial.data.len() > bytes
                     || partial.blocks.len() + partial.zero_blocks.len() > blocks
-                    || partial.known_pages.len() > needs[0].length.div_ceil(PAGE)
+                    || partial.known_pages.len() > need.length.div_ceil(PAGE)
                 {
                     return invalid("more bytes than it announced");
                 }
                 if index + 1 < count || answer.next_block == 0 {
-                    let need = needs.pop_front().expect("there is a need for each delta");
+                    let need = plans.pop_front().expect("there is a plan for each delta").need;
                     fill_in_known_pages(tree, &need, &mut partial)?;
                     patches.push(need.accept(std::mem::take(&mut partial))?);
                 } else if answer.next_block > segments[index].first_block
@@ -209,24 +257,20 @@ impl<'a> Fetcher<'a> {
                     return invalid("an answer that makes no progress");
                 }
             }
-            segments.drain(..segments.len() - needs.len());
+            segments.drain(..segments.len() - plans.len());
         }
         Ok(patches)
     }
 
-    fn requests_for(&self, tree: &FileTree, needs: &[NeededSegment]) -> Result<Vec<SegmentRequest>> {
-        let mut segments: Vec<_> = needs.iter().map(|need| self.request_for(need)).collect();
-        if needs.iter().any(is_worth_refining) {
-            let listed = self.ask(SourceRequest {
-                segments: segments.clone(),
-                is_listing: true,
-                ..SourceRequest::default()
-            })?;
-            for ((need, differing), request) in needs.iter().zip(&listed.deltas).zip(&mut segments) {
-                add_page_hints(tree, need, differing, self.salt, request)?;
+    fn requests_for(&self, tree: &FileTree, plans: &[PlannedSegment]) -> Result<Vec<SegmentRequest>> {
+        let request = |plan: &PlannedSegment| {
+            let mut request = self.request_for(&plan.need);
+            if let Some(differing) = &plan.differing {
+                add_page_hints(tree, &plan.need, differing, self.salt, &mut request)?;
             }
-        }
-        Ok(segments)
+            Ok(request)
+        };
+        plans.iter().map(request).collect()
     }
 
     fn request_for(&self, need: &NeededSegment) -> SegmentRequest {
@@ -286,8 +330,9 @@ pub(crate) struct PatchPipeline<'scope, 'env> {
     /// The files of the receiver.
     tree: &'env FileTree,
     needs: NeededSegments,
-    /// The need that did not fit into the last batch.
-    ahead: Option<NeededSegment>,
+    renamed: RenamedSegments<'env>,
+    /// The segments that are in no batch yet.
+    planned: VecDeque<PlannedSegment>,
     running: VecDeque<ScopedJoinHandle<'scope, Result<Vec<SegmentPatch>>>>,
     ready: std::vec::IntoIter<SegmentPatch>,
 }
@@ -298,33 +343,55 @@ impl<'scope, 'env> PatchPipeline<'scope, 'env> {
         fetcher: &'env Fetcher<'env>,
         tree: &'env FileTree,
         needs: NeededSegments,
+        renamed: RenamedSegments<'env>,
     ) -> Self {
         Self {
             scope,
             fetcher,
             tree,
             needs,
-            ahead: None,
+            renamed,
+            planned: VecDeque::new(),
             running: VecDeque::new(),
             ready: Vec::new().into_iter(),
         }
     }
 
-    fn next_batch(&mut self) -> Result<Vec<NeededSegment>> {
-        let (mut batch, mut bytes) = (Vec::new(), 0);
-        while let Some(need) = self
-            .ahead
-            .take()
-            .map_or_else(|| self.needs.next(), |need| Ok(Some(need)))?
+    fn plan_ahead(&mut self) -> Result<()> {
+        let (mut plans, mut bytes) = (Vec::new(), 0);
+        while bytes < LISTED_BYTES
+            && plans.len() < PARTS_MAX
+            && let Some(need) = self.needs.next()?
         {
             bytes += need.length as u64;
-            if bytes > SEGMENT || batch.len() == PARTS_MAX {
-                self.ahead = Some(need);
-                break;
-            }
-            batch.push(need);
+            let renamed = if is_worth_refining(&need) {
+                None
+            } else {
+                self.renamed.find(&need)?
+            };
+            plans.push(PlannedSegment {
+                need,
+                differing: None,
+                renamed,
+            });
         }
-        Ok(batch)
+        self.fetcher.list_differences(&mut plans)?;
+        self.planned = plans.into();
+        Ok(())
+    }
+
+    /// The segments whose data fits into one answer, or a single larger one.
+    fn next_batch(&mut self) -> Result<Vec<PlannedSegment>> {
+        if self.planned.is_empty() {
+            self.plan_ahead()?;
+        }
+        let mut bytes = 0;
+        let fitting = self.planned.iter().take_while(|plan| {
+            bytes += plan.bytes();
+            bytes <= PAYLOAD_MAX
+        });
+        let count = fitting.count().max(1).min(self.planned.len());
+        Ok(self.planned.drain(..count).collect())
     }
 
     pub(crate) fn next(&mut self) -> Result<Option<SegmentPatch>> {

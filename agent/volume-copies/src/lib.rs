@@ -33,6 +33,7 @@ mod delta;
 mod fetch;
 mod journal;
 mod refine;
+mod renamed;
 mod source;
 mod wire;
 

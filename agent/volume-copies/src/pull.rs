@@ -11,6 +11,7 @@ use crate::journal::{JOURNAL, JournalReader, JournalWriter};
 use crate::manifest::{FolderManifest, RecordFile};
 use crate::patch::Patcher;
 use crate::progress::CopyProgress;
+use crate::renamed::RenamedSegments;
 use crate::replica::Replica;
 use crate::scan::Reread;
 use crate::state::{WholeCopy, keep_file, remove_file};
@@ -59,6 +60,7 @@ impl Replica {
                 &fetcher,
                 &tree,
                 NeededSegments::new(have, &want, wanted.is_some()),
+                RenamedSegments::new(&have.entries, &want),
             );
             patch_folder(patcher, &have.hashes, &want, &mut || pipeline.next(), progress)
         })?;
@@ -118,7 +120,8 @@ impl Replica {
         let tree = self.tree()?;
         progress.begin_step(0);
         thread::scope(|scope| {
-            let mut pipeline = PatchPipeline::new(scope, fetcher, &tree, needs);
+            let renamed = RenamedSegments::new(&have.entries, want);
+            let mut pipeline = PatchPipeline::new(scope, fetcher, &tree, needs, renamed);
             while let Some(patch) = pipeline.next()? {
                 journal.push(&patch.delta)?;
                 progress.advance(patch.need.length as u64);

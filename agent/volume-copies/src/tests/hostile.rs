@@ -162,6 +162,25 @@ fn wrong_answers_leave_a_standby_as_it_was() {
 }
 
 #[test]
+fn a_source_sends_no_more_data_than_it_has_listed() {
+    let site = Site::new();
+    fs::write(site.live.join("a"), noise(1, MIB)).unwrap();
+    let mut replica = site.pulled("copy", 1);
+    write_at(&site.live.join("a"), 0, b"new");
+    let (source, wanted) = site.sealed(2);
+    let lie: Lie = |answer| {
+        for delta in answer.deltas.iter_mut().filter(|delta| !delta.data.is_empty()) {
+            delta.data.push(0);
+        }
+    };
+    let error = replica.stage(&Liar(source, lie), &wanted, &idle()).unwrap_err();
+    assert!(
+        matches!(&error, CopyError::Invalid(what) if what.contains("more bytes")),
+        "{error}"
+    );
+}
+
+#[test]
 fn a_source_refuses_requests_beyond_its_manifest() {
     let site = Site::new();
     fs::write(site.live.join("a"), "data").unwrap();

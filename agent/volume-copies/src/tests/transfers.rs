@@ -124,6 +124,46 @@ fn a_small_change_among_many_files_sends_little() {
     assert_eq!(replica.apply(&idle()).unwrap(), later);
 }
 
+#[test]
+fn scattered_changes_in_a_large_file_share_their_requests() {
+    let site = Site::new();
+    let write = |seed, length| {
+        for segment in 0..70 {
+            write_at(&site.live.join("table"), segment * 4 * MIB, &noise(seed, length));
+        }
+    };
+    write(1, 40_000);
+    let mut replica = site.pulled("copy", 1);
+    write(2, 10);
+    let (source, wanted) = site.sealed(2);
+    // Two for the manifest, two lists of blocks, and three answers with data.
+    replica.stage(&Flaky(source, 7.into()), &wanted, &idle()).unwrap();
+    replica.apply(&idle()).unwrap();
+    assert_eq!(replica.verify(&idle()).unwrap(), wanted);
+}
+
+#[test]
+fn a_renamed_file_travels_only_where_the_copy_lacks_its_bytes() {
+    for (is_damaged, sent) in [(false, 4), (true, 8)] {
+        let site = Site::new();
+        let (old, new) = (site.live.join("log-1"), site.live.join("log-2"));
+        fs::write(&old, noise(1, 10 * MIB + 5)).unwrap();
+        punch(&old, 9 * MIB, 40_000);
+        let mut replica = site.pulled("copy", 1);
+        fs::rename(&old, &new).unwrap();
+        write_at(&new, 0, b"changed");
+        let ((source, wanted), progress) = (site.sealed(2), idle());
+        replica.look_ahead(&idle()).unwrap();
+        if is_damaged {
+            write_at(&replica.files().join("log-1"), 5 * MIB, b"rot");
+        }
+        replica.stage(&source, &wanted, &progress).unwrap();
+        assert_eq!(progress.received() / MIB as u64, sent);
+        assert_eq!(replica.apply(&idle()).unwrap(), wanted);
+        assert_same(&site.live, &replica.files(), "");
+    }
+}
+
 /// A link that fails for the last of two large files.
 struct Halfway(CopySource);
 
