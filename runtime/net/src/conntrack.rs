@@ -181,8 +181,26 @@ impl Conntrack {
     }
 }
 
-/// Answers all these requests with one read of the kernel's table.
-fn answer(socket: &mut Socket, requests: Vec<Request>) {
+/// Lets the kernel remove the UDP flows to a few servers by itself, which is many times as fast as a read of its table. The servers
+/// for which it cannot do that stay in the requests.
+fn forget_without_read(socket: &mut Socket, requests: &mut [Request]) {
+    let sets = Vec::from_iter(requests.iter_mut().filter_map(|request| match request {
+        Request::ForgetServers(servers, Stale::Datagrams, _) => Some(servers),
+        _ => None,
+    }));
+    if sets.iter().map(|servers| servers.len()).sum::<usize>() <= PICKED_MAX {
+        for servers in sets {
+            servers.retain(|server| match server {
+                IpAddr::V4(server) => conntrack::forget_udp_flows_of(socket, *server).is_err(),
+                IpAddr::V6(_) => true,
+            });
+        }
+    }
+}
+
+/// Answers all these requests with at most one read of the kernel's table.
+fn answer(socket: &mut Socket, mut requests: Vec<Request>) {
+    forget_without_read(socket, &mut requests);
     let servers: BTreeSet<IpAddr> = (requests.iter())
         .flat_map(|request| match request {
             Request::ForgetServers(servers, ..) => servers.iter().copied().collect::<Vec<_>>(),

@@ -882,6 +882,10 @@ fn open_connections_are_found_until_they_are_closed() {
         ] {
             assert_eq!(connected(those), is, "{those:?}");
         }
+        // A backend that loses its UDP flows keeps its connections.
+        bed.apply(1, &wanted(1, 2, &all));
+        let on_first_host = bed.planes[0].is_connected(vec![ip(3)]);
+        assert!(bed.runtime.block_on(on_first_host).unwrap());
         // A half-closed connection still counts. After both ends are closed, it does not.
         client.shutdown(std::net::Shutdown::Write).unwrap();
         assert!(connected(&[3]));

@@ -96,21 +96,45 @@ pub(crate) fn flows(socket: &mut Socket, family: Family) -> io::Result<Vec<Flow>
 /// There is no such function for IPv6, because the kernel inverts the comparison of IPv6 addresses: it lists all flows except
 /// the wanted ones (`ctnetlink_filter_match_tuple`, up to Linux 6.18 at least).
 pub(crate) fn flows_of(socket: &mut Socket, server: Ipv4Addr) -> io::Result<Vec<Flow>> {
-    // Compare the source address.
+    let mut request = list_request(Family::V4);
+    choose_server(&mut request, server, None);
+    list(socket, Family::V4, request)
+}
+
+/// Removes the UDP flows that a server answers. Unlike a list, this skips the empty buckets of the kernel's table without a lock.
+///
+/// A kernel before Linux 6.12 takes the filter for an incomplete tuple, and refuses it.
+pub(crate) fn forget_udp_flows_of(socket: &mut Socket, server: Ipv4Addr) -> io::Result<()> {
+    const UDP: u8 = 17;
+    let mut request = Message::new(
+        IPCTNL_MSG_CT_DELETE,
+        REQUEST | ACK,
+        &[Family::V4.number(), 0, 0, 0],
+    );
+    choose_server(&mut request, server, Some(UDP));
+    socket.request(request)
+}
+
+/// Restricts a request to the flows that a server answers. A list can be restricted since Linux 5.8.
+fn choose_server(request: &mut Message, server: Ipv4Addr, protocol: Option<u8>) {
+    // The fields of the tuple that the kernel compares.
     const IP_SRC: u32 = 1;
-    let family = Family::V4;
-    let mut request = list_request(family);
+    const PROTO_NUM: u32 = 1 << 3;
     request.nest(CTA_TUPLE_REPLY, |m| {
         m.nest(CTA_TUPLE_IP, |m| {
-            m.put(address_attributes(family).0, &server.octets());
+            m.put(address_attributes(Family::V4).0, &server.octets());
         });
+        if let Some(protocol) = protocol {
+            m.nest(CTA_TUPLE_PROTO, |m| {
+                m.put(CTA_PROTO_NUM, &[protocol]);
+            });
+        }
     });
-    // Since Linux 5.8.
+    let compared = IP_SRC | protocol.map_or(0, |_| PROTO_NUM);
     request.nest(CTA_FILTER, |m| {
         m.ne32(CTA_FILTER_ORIG_FLAGS, 0)
-            .ne32(CTA_FILTER_REPLY_FLAGS, IP_SRC);
+            .ne32(CTA_FILTER_REPLY_FLAGS, compared);
     });
-    list(socket, family, request)
 }
 
 fn list_request(family: Family) -> Message {
