@@ -20,6 +20,9 @@ type NetworkNames = BTreeMap<(u32, String), Vec<IpAddr>>;
 /// DNS name → the addresses that one task gets.
 type OwnNames = BTreeMap<String, Vec<IpAddr>>;
 
+/// Stack and number of a network → the names of that stack which have other addresses in the whole network than in the stack.
+type SharedNames<'a> = BTreeMap<(&'a str, u32), Vec<String>>;
+
 /// Maximum number of tasks of a service that have names such as `db.1` for each alias. If another stack has them too, every task of the
 /// stack on this host gets its own copy.
 const ALIASED_TASKS_MAX: usize = 16;
@@ -48,6 +51,10 @@ pub(crate) fn tasks_by_alias(
 pub(crate) struct TaskNames<'a> {
     /// Stack → names of its services.
     stacks: BTreeMap<&'a str, NetworkNames>,
+    /// Number of a network → the stacks that have a task of this host in it.
+    users: BTreeMap<u32, BTreeSet<&'a str>>,
+    /// The only names that can be contested. The first task finds them.
+    shared: Option<SharedNames<'a>>,
     /// Stack and networks → the result of [`contested`], which all tasks with these share.
     contested: BTreeMap<(&'a str, Vec<u32>), OwnNames>,
     /// Service with only one task → names of this service.
@@ -59,9 +66,12 @@ impl<'a> TaskNames<'a> {
     /// `tasks` are the tasks of this host.
     pub(crate) fn of<'t>(set: &'a AssignmentSet, tasks: impl Iterator<Item = &'t Task>) -> Self {
         let mut near = Self::default();
-        for service in tasks.filter_map(|t| set.services.get(&t.service)) {
+        for (task, service) in tasks.filter_map(|t| Some((t, set.services.get(&t.service)?))) {
             if !service.stack.is_empty() {
                 near.stacks.entry(&service.stack).or_default();
+                for network in task.addresses.iter().filter_map(|(id, _)| set.networks.get(id)) {
+                    near.users.entry(network.vni).or_default().insert(&service.stack);
+                }
             }
             // Its own address would skip the mapped ports.
             if service.is_single && service.access.discovery.virtual_ports().next().is_none() {
@@ -101,9 +111,11 @@ impl<'a> TaskNames<'a> {
             return OwnNames::new();
         };
         let stack = service.stack.as_str();
+        let shared = (self.shared).get_or_insert_with(|| shared_names(&self.stacks, &self.users, all_names));
+        let candidates = networks.iter().filter_map(|n| shared.get(&(stack, *n))).flatten();
         let mut names = match self.stacks.get(stack) {
             Some(in_stack) => (self.contested.entry((stack, networks.to_vec())))
-                .or_insert_with(|| contested(in_stack, networks, all_names))
+                .or_insert_with(|| contested(candidates, in_stack, networks, all_names))
                 .clone(),
             None => OwnNames::new(),
         };
@@ -128,21 +140,55 @@ impl<'a> TaskNames<'a> {
     }
 }
 
-/// The names of a stack that would lead a task in `networks` to other addresses, each with the addresses in the stack.
-fn contested(in_stack: &NetworkNames, networks: &[u32], all_names: &NetworkNames) -> OwnNames {
+/// Compares the names of all stacks with those of the networks once, because each service of a stack may be in other networks.
+fn shared_names<'a>(
+    stacks: &BTreeMap<&'a str, NetworkNames>,
+    users: &BTreeMap<u32, BTreeSet<&'a str>>,
+    all_names: &NetworkNames,
+) -> SharedNames<'a> {
+    let mut owners: BTreeMap<&str, BTreeSet<&'a str>> = BTreeMap::new();
+    let mut shared = SharedNames::new();
+    for (stack, names) in stacks {
+        for key @ (network, name) in names.keys() {
+            owners.entry(name).or_default().insert(stack);
+            if !all_names.contains_key(key) {
+                shared.entry((stack, *network)).or_default().push(name.clone());
+            }
+        }
+    }
+    for (key @ (network, name), all) in all_names {
+        let Some((owners, users)) = owners.get(name.as_str()).zip(users.get(network)) else {
+            continue;
+        };
+        for stack in owners.intersection(users) {
+            if stacks[stack].get(key) != Some(all) {
+                shared.entry((stack, *network)).or_default().push(name.clone());
+            }
+        }
+    }
+    shared
+}
+
+/// Those of the `candidates` that would lead a task in `networks` to other addresses, each with the addresses in the stack.
+fn contested<'n>(
+    candidates: impl Iterator<Item = &'n String>,
+    in_stack: &NetworkNames,
+    networks: &[u32],
+    all_names: &NetworkNames,
+) -> OwnNames {
     let mut names = OwnNames::new();
-    for network in networks {
-        let from = in_stack.range((*network, String::new())..);
-        for ((_, name), _) in from.take_while(|(key, _)| key.0 == *network) {
-            let (mut key, mut near, mut all) = ((0, name.clone()), Vec::new(), Vec::new());
-            for asked in networks {
-                key.0 = *asked;
-                add_first(&mut near, in_stack.get(&key).map_or(&[][..], Vec::as_slice));
-                add_first(&mut all, all_names.get(&key).map_or(&[][..], Vec::as_slice));
-            }
-            if near != all && BTreeSet::from_iter(&near) != BTreeSet::from_iter(&all) {
-                names.insert(key.1, near);
-            }
+    for name in candidates {
+        let (mut key, mut near, mut all) = ((0, name.clone()), Vec::new(), Vec::new());
+        let mut is_of_stack = false;
+        for asked in networks {
+            key.0 = *asked;
+            let own = in_stack.get(&key);
+            is_of_stack |= own.is_some();
+            add_first(&mut near, own.map_or(&[][..], Vec::as_slice));
+            add_first(&mut all, all_names.get(&key).map_or(&[][..], Vec::as_slice));
+        }
+        if is_of_stack && near != all && BTreeSet::from_iter(&near) != BTreeSet::from_iter(&all) {
+            names.insert(key.1, near);
         }
     }
     names

@@ -103,6 +103,7 @@ pub struct State {
     with_affinity: OrdSet<ServiceId>,
     with_login_moves: OrdSet<ServiceId>,
     with_guard_wait: OrdSet<ServiceId>,
+    visitors: OrdSet<ServiceId>,
     with_routes: OrdSet<ServiceId>,
     by_port: OrdSet<(u16, ServiceId)>,
     remembered_vips: OrdSet<remembered_vips::RememberedVip>,
@@ -507,6 +508,11 @@ impl State {
         self.with_guard_wait.iter().filter_map(|id| self.services.get(id))
     }
 
+    /// Services that an `allow_from` may let in without their name: one-off jobs, and services that reach other stacks.
+    pub(crate) fn visitors(&self) -> impl Iterator<Item = &Arc<Service>> {
+        self.visitors.iter().filter_map(|id| self.services.get(id))
+    }
+
     /// Whether any service has a route.
     pub(crate) fn has_routes(&self) -> bool {
         !self.with_routes.is_empty()
@@ -669,6 +675,9 @@ impl State {
                 }
                 if o.guard_wait.is_some() {
                     self.with_guard_wait.insert(o.id);
+                }
+                if o.spec.one_off_of().is_some() || !o.spec.discovery.reach.is_empty() {
+                    self.visitors.insert(o.id);
                 }
                 if self
                     .service(o.id)
@@ -860,6 +869,7 @@ impl State {
             self.with_affinity.remove(&old.id);
             self.with_login_moves.remove(&old.id);
             self.with_guard_wait.remove(&old.id);
+            self.visitors.remove(&old.id);
             for vip in old.endpoint.addresses() {
                 release(&mut self.addresses, &vip, &id);
                 self.released.release(vip, self.time);
@@ -907,6 +917,7 @@ impl State {
             || rebuilt.with_affinity != self.with_affinity
             || rebuilt.with_login_moves != self.with_login_moves
             || rebuilt.with_guard_wait != self.with_guard_wait
+            || rebuilt.visitors != self.visitors
             || rebuilt.with_routes != self.with_routes
             || rebuilt.by_port != self.by_port
             || rebuilt.remembered_vips != self.remembered_vips

@@ -150,7 +150,7 @@ impl Routing {
             .filter(|id| canaries.contains(id));
         let ids = |names: &Vec<String>| {
             let allowed = names.iter().filter_map(|name| service_named(state, name));
-            let one_offs = state.services().filter(|job| {
+            let one_offs = state.visitors().filter(|job| {
                 let beside = job.spec.one_off_of().and_then(|name| service_named(state, name));
                 beside.is_some_and(|beside| {
                     stack_of_service(beside) == stack_of_service(job)
@@ -158,7 +158,12 @@ impl Routing {
                 })
             });
             let (discovery, own) = (&service.spec.discovery, stack_of_service(service));
-            let of_stacks = state.services().filter(|other| {
+            let others = if discovery.allow_stacks.is_empty() {
+                Vec::from_iter(state.visitors())
+            } else {
+                Vec::from_iter(state.services())
+            };
+            let of_stacks = others.into_iter().filter(|other| {
                 let has = |stacks: &[String], stack| stacks.iter().any(|name| Some(name.as_str()) == stack);
                 let theirs = stack_of_service(other);
                 if has(&other.spec.discovery.reach, own) {
