@@ -39,7 +39,7 @@ pub(crate) struct Images {
     keychain: Keychain,
     /// Whether the disk with the image store is nearly full.
     disk_is_short: watch::Sender<bool>,
-    /// IDs of the images of which this node should fetch the second copy.
+    /// IDs of the images that this node should fetch, although no task needs them yet.
     spares: watch::Sender<Vec<String>>,
 }
 

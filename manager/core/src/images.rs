@@ -1,6 +1,7 @@
 //! The images on the nodes, as the nodes reported them. With this list and the entries of the log, the leader resolves image
 //! references, and chooses the nodes from which another node can get an image.
 
+mod ahead;
 pub(crate) mod architectures;
 pub mod choice;
 pub mod downloads;

@@ -1,4 +1,4 @@
-//! Fetches the images of which the leader wants a second copy on this node.
+//! Fetches the images that the leader wants on this node: ahead of a rollout, or as a second copy.
 
 use std::time::Duration;
 

@@ -34,7 +34,7 @@ impl Inventory {
         (!found.nodes.is_empty() && self.digests(&found).is_empty()).then_some(found)
     }
 
-    /// The images that each node should fetch. A node that can run the service comes first.
+    /// The images that each node should fetch: those of rollouts, then the second copies. A node that can run the service gets the copy.
     pub fn spares(&self, state: &State, now: Timestamp) -> BTreeMap<NodeId, Vec<ImageId>> {
         let keeper = |service: &Service, image: &str| {
             let found = self
@@ -61,6 +61,12 @@ impl Inventory {
         };
         let mut seen = BTreeSet::new();
         let mut wanted: BTreeMap<NodeId, Vec<ImageId>> = BTreeMap::new();
+        for (node, image) in state.services().flat_map(|service| self.ahead(state, service)) {
+            let images = wanted.entry(node).or_default();
+            if images.len() < WANTED_MAX && !images.contains(&image) {
+                images.push(image);
+            }
+        }
         for service in state.services() {
             for image in service.spec.task.images() {
                 if seen.insert(ImageRef::parse(image).digest)

@@ -25,10 +25,10 @@ use super::Sessions;
 use crate::clock::wall_clock;
 use crate::raft::Log;
 
-/// Shortest time between two searches for images that need a second copy. A search visits all services.
-const SPARES_EVERY: Duration = Duration::from_secs(1);
+/// Shortest time between two searches for images that nodes should fetch. A search visits all services.
+const SPARES_EVERY: Duration = Duration::from_millis(100);
 
-/// The second copies of images that are missing.
+/// The images that nodes should fetch: ahead of a rollout, or as a second copy.
 #[derive(Default)]
 struct Spares {
     wanted: BTreeMap<NodeId, Vec<ImageId>>,
@@ -166,7 +166,7 @@ impl ClusterImages {
         self.sessions.uptime() < self.sessions.nodes().watch.since() + return_time(state.node_count())
     }
 
-    /// Returns the IDs of the images of which a node should fetch the second copy.
+    /// Returns the IDs of the images that a node should fetch, although no task needs them yet.
     pub(crate) fn spares_for(&self, node: NodeId) -> Vec<String> {
         let (state, now) = (self.log.read(), self.sessions.uptime());
         let is_early = self.awaits_reports(&state);
