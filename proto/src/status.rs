@@ -15,6 +15,8 @@ pub const RETRY: &str = "rswarm-retry";
 pub const NO_LEADER: &str = "rswarm-no-leader";
 /// Key of the gRPC metadata by which a client accepts the last known state if there is no quorum.
 pub const ACCEPT_OLD: &str = "rswarm-accept-old";
+/// Key of the gRPC metadata by which a client says that this manager has just answered it a read, so no quorum need confirm the state again.
+pub const AFTER_READ: &str = "rswarm-after-read";
 /// Key of the gRPC metadata that marks an error as one of the caller's token. A registry or a wrong key cause the same code.
 pub const BAD_TOKEN: &str = "rswarm-bad-token";
 /// Key of the gRPC metadata that marks a reply as old. The value is a warning for the user.

@@ -11,8 +11,8 @@ use std::pin::Pin;
 use std::sync::{Arc, Once};
 use std::task::{Context, Poll};
 
-use model::NodeId;
 use model::object::{Cluster, Network, Node, Object, Service, Task};
+use model::{NetworkId, NodeId};
 use proto::authz::User;
 use proto::channel::ConnectError;
 use proto::control::audit_client::AuditClient;
@@ -267,6 +267,8 @@ pub struct Client<E> {
     route: Arc<Route>,
     /// Present if reads accept the last known state without a quorum.
     old_state: Option<Arc<(Once, Warn)>>,
+    /// Whether reads take the state of the manager as it is.
+    is_after_read: bool,
     /// Whether the socket stands for the daemon of another machine.
     is_remote: bool,
     /// Present if the calls about the cluster share one connection.
@@ -296,6 +298,7 @@ impl<E> Client<E> {
             docker_deploy: self.docker_deploy,
             route: self.route.clone(),
             old_state: self.old_state.clone(),
+            is_after_read: self.is_after_read,
             is_remote: self.is_remote,
             error: PhantomData,
         }
@@ -346,6 +349,7 @@ impl<E: CallError> Client<E> {
         Self {
             route: Arc::new(route),
             old_state: None,
+            is_after_read: false,
             is_remote: false,
             kept: None,
             kept_for_hosts: None,
@@ -368,6 +372,15 @@ impl<E: CallError> Client<E> {
     pub fn accepting_old(&self, warn: impl Fn(&str) + Send + Sync + 'static) -> Self {
         Self {
             old_state: Some(Arc::new((Once::new(), Box::new(warn)))),
+            ..self.clone()
+        }
+    }
+
+    /// Returns a client for the further reads of an answer whose first read has just succeeded. They see at least the state of that
+    /// read, so the manager does not ask the others again.
+    pub fn after_read(&self) -> Self {
+        Self {
+            is_after_read: true,
             ..self.clone()
         }
     }
@@ -412,9 +425,15 @@ impl<E: CallError> Client<E> {
     /// Makes the request of a call that reads the state.
     pub fn read_request<T>(&self, message: T) -> tonic::Request<T> {
         let mut request = tonic::Request::new(message);
-        if self.old_state.is_some() {
-            let yes = MetadataValue::from_static("1");
-            request.metadata_mut().insert(proto::status::ACCEPT_OLD, yes);
+        for (key, is_set) in [
+            (proto::status::ACCEPT_OLD, self.old_state.is_some()),
+            (proto::status::AFTER_READ, self.is_after_read),
+        ] {
+            if is_set {
+                request
+                    .metadata_mut()
+                    .insert(key, MetadataValue::from_static("1"));
+            }
         }
         request
     }
@@ -660,6 +679,18 @@ impl<E: CallError> Client<E> {
         Ok(objects
             .filter_map(|o| if let Object::Network(n) = o { Some(n) } else { None })
             .collect())
+    }
+
+    /// Returns those of these networks that exist.
+    pub async fn networks_among(
+        &self,
+        ids: impl IntoIterator<Item = NetworkId>,
+    ) -> Result<Vec<Arc<Network>>, E> {
+        let filters = Vec::from_iter(ids.into_iter().map(|id| format!("id={id}")));
+        if filters.is_empty() {
+            return Ok(Vec::new());
+        }
+        self.networks(&filters).await
     }
 
     /// Returns the tasks that match the filters.

@@ -262,8 +262,9 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
             task_rows(client, &list).await?;
         }
         Command::Inspect { services, how } => {
+            let client = &client.keeping_connection();
             let networks = client.networks(&[]).await?;
-            let mut values = Vec::new();
+            let (client, mut values) = (&client.after_read(), Vec::new());
             for service in &services {
                 let service = get(client, service).await?;
                 let value = docker::service(&service, &networks);

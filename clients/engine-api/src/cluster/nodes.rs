@@ -45,7 +45,7 @@ pub(crate) async fn list(
     params: Params,
 ) -> Result<Json<Value>, ApiError> {
     let nodes = daemon.list_wire(Kind::Node, params.filters()?).await?;
-    let (cluster, _) = swarm::describe(&daemon).await?;
+    let (cluster, _) = swarm::describe(&daemon.after_read()).await?;
     let shown = |node| shown(node, &cluster);
     let all: Vec<Value> = nodes.into_iter().map(shown).collect::<Result<_, _>>()?;
     Ok(Json(all.into()))
@@ -57,7 +57,7 @@ pub(crate) async fn inspect(
     Path(id): Path,
 ) -> Result<Json<Value>, ApiError> {
     let node = daemon.get_wire(Kind::Node, &id).await?;
-    let (cluster, _) = swarm::describe(&daemon).await?;
+    let (cluster, _) = swarm::describe(&daemon.after_read()).await?;
     Ok(Json(shown(node, &cluster)?))
 }
 

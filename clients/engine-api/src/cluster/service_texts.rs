@@ -48,7 +48,7 @@ impl ServiceTexts {
         }
         // Only virtual addresses need the networks.
         if networks.is_none() && !service.vips.is_empty() {
-            *networks = Some(daemon.networks(&[]).await?);
+            *networks = Some(daemon.after_read().networks(&[]).await?);
         }
         let service = Service::try_from(service)?;
         let shown = docker_answer::service(&service, networks.as_deref().unwrap_or_default(), false);

@@ -112,6 +112,17 @@ fn paused_by(report: &AwaitResultReply, service: &str) -> Option<String> {
     Some(shown.to_string())
 }
 
+/// A service that was just read, in the JSON of Docker.
+async fn answer(
+    daemon: &Daemon,
+    service: &model::object::Service,
+    with_defaults: bool,
+) -> Result<Value, ApiError> {
+    let joined = service.endpoint.vips.iter().map(|(network, _)| *network);
+    let networks = daemon.after_read().networks_among(joined).await?;
+    Ok(client::docker_answer::service(service, &networks, with_defaults))
+}
+
 /// `GET /services/{id}`.
 pub(crate) async fn inspect(
     Extension(daemon): Extension<Daemon>,
@@ -122,14 +133,12 @@ pub(crate) async fn inspect(
 ) -> Result<Response, ApiError> {
     match daemon.get_wire(Kind::Service, &id).await?.object {
         Some(types::object::Object::Service(service)) if params.is_set("insertDefaults") => {
-            let networks = daemon.networks(&[]).await?;
-            let shown = client::docker_answer::service(&service.try_into()?, &networks, true);
+            let shown = answer(&daemon, &service.try_into()?, true).await?;
             Ok(json_text(shown.to_string()))
         }
         Some(types::object::Object::Service(service)) if hides_digest(&service, &headers) => {
             let service = model::object::Service::try_from(service)?;
-            let networks = daemon.networks(&[]).await?;
-            let mut shown = client::docker_answer::service(&service, &networks, false);
+            let mut shown = answer(&daemon, &service, false).await?;
             shown["Spec"]["TaskTemplate"]["ContainerSpec"]["Image"] =
                 ImageRef::shown(&service.spec.task.container.image).into();
             Ok(json_text(shown.to_string()))

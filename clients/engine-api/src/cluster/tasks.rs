@@ -62,12 +62,10 @@ pub(crate) async fn list(
             .map(|f| f.value.clone()),
     );
     let only = named.pop().filter(|_| named.is_empty());
-    let (networks, objects, facts) = tokio::join!(
-        daemon.networks(&[]),
-        daemon.list_wire(Kind::Task, filters),
-        service_facts(&daemon, only.as_deref())
-    );
-    let (networks, objects) = (networks?, objects?);
+    let objects = daemon.list_wire(Kind::Task, filters).await?;
+    let daemon = daemon.after_read();
+    let networks = daemon.networks(&[]).await?;
+    let facts = service_facts(&daemon, only.as_deref()).await;
     // As in Docker, a wrong name is an error. The tasks of a removed service are listed while they stop.
     if objects.is_empty()
         && let Some(service) = &only
@@ -103,9 +101,12 @@ pub(crate) async fn inspect(
     Extension(daemon): Extension<Daemon>,
     Path(id): Path,
 ) -> Result<Json<Value>, ApiError> {
-    let (networks, task) = tokio::try_join!(daemon.networks(&[]), daemon.get_wire(Kind::Task, &id))?;
-    match task.try_into()? {
+    match daemon.get(Kind::Task, &id).await? {
         Object::Task(task) => {
+            let daemon = daemon.after_read();
+            let networks = daemon
+                .networks_among(task.addresses.iter().map(|(id, _)| *id))
+                .await?;
             let facts = service_facts(&daemon, Some(&task.service.to_string())).await;
             Ok(Json(shown(&task, &networks, &facts)))
         }

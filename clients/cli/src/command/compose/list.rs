@@ -132,9 +132,17 @@ async fn rows(
     keys: &[String],
     whole: bool,
 ) -> Result<Vec<Value>, Fail> {
+    let client = &client.on_one_connection();
+    let filters = Vec::from_iter(members.iter().map(|own| format!("service={}", own.service.id)));
+    let mut by_service = BTreeMap::<_, Vec<_>>::new();
+    if !filters.is_empty() {
+        for task in client.tasks(&filters).await? {
+            by_service.entry(task.service).or_default().push(task);
+        }
+    }
     let mut all = Vec::new();
     for member in members {
-        let tasks = client.tasks(&[format!("service={}", member.service.id)]).await?;
+        let tasks = by_service.get(&member.service.id).cloned().unwrap_or_default();
         for (task, state) in replicas::of(&member.service, tasks) {
             if task.is_live() && task.check_standing().is_missing() {
                 render::warn(&client::status::missing_check(&task.name()));

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use manager_core::State;
-use proto::status::{ACCEPT_OLD, OLD};
+use proto::status::{ACCEPT_OLD, AFTER_READ, OLD};
 use tonic::metadata::{Ascii, MetadataMap, MetadataValue};
 use tonic::{Response, Status};
 
@@ -19,6 +19,10 @@ pub(super) struct StateRead {
 impl StateRead {
     /// Reads the newest state. Without a quorum, reads the state of this manager if the metadata of the call allow it.
     pub(super) async fn of(log: &Log, call: &MetadataMap) -> Result<Self, Status> {
+        if call.contains_key(AFTER_READ) {
+            let state = log.read();
+            return Ok(Self { state, warning: None });
+        }
         let accepts_old = call.contains_key(ACCEPT_OLD);
         // A command makes several calls, and only the first one waits long for the missing managers.
         let latest = if accepts_old && let Some(error) = log.still_missing_quorum().await {

@@ -9,7 +9,7 @@ use model::access::Rights;
 use model::audit::{Actor, AuditedObject};
 use proto::authz::{self, Rpc, Standing};
 use proto::roles::{AnsweredBy, Permission};
-use proto::status::{ACCEPT_OLD, BAD_TOKEN, NODE};
+use proto::status::{ACCEPT_OLD, AFTER_READ, BAD_TOKEN, NODE};
 use tonic::Status;
 use tonic::body::Body;
 use tonic::metadata::MetadataValue;
@@ -80,6 +80,7 @@ impl Gateway {
         let rpc = rpc.ok_or_else(|| Status::unimplemented("this manager does not know the call"))?;
         // A manager without a quorum does not know whether a token is still valid.
         request.headers_mut().remove(ACCEPT_OLD);
+        request.headers_mut().remove(AFTER_READ);
         if rpc.allows(Standing::Visitor) {
             return self.pass_login(rpc, address, request, inner).await;
         }
