@@ -156,6 +156,8 @@ mod silent_daemons;
 mod single_sign_on;
 #[path = "cluster/stack_history.rs"]
 mod stack_history;
+#[path = "cluster/stack_logs.rs"]
+mod stack_logs;
 #[path = "cluster/stalls.rs"]
 mod stalls;
 #[path = "cluster/strain.rs"]
@@ -576,6 +578,16 @@ const ALL: &[(&str, Start, Scenario)] = &[
         "the logs of 100 services are whole",
         Start::Cluster(3, 2),
         many::logs_of_many_services,
+    ),
+    (
+        "the services in the logs of a stack stay apart",
+        Start::Cluster(1, 1),
+        stack_logs::services_stay_apart,
+    ),
+    (
+        "the image of a rollout goes ahead",
+        Start::Cluster(1, 3),
+        rollouts::the_image_goes_ahead,
     ),
     (
         "a log that a node refuses ends with an error",

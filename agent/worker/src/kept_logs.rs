@@ -2,6 +2,7 @@
 //! The name of the folder has all facts, so no record can be damaged.
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -47,7 +48,7 @@ impl Default for LogSettings {
 /// The log of one removed container.
 pub(crate) struct KeptLog {
     pub(crate) folder: PathBuf,
-    service: ServiceId,
+    pub(crate) service: ServiceId,
     /// Creation time of the container. A task that its node restarts has several containers.
     pub(crate) created_ms: u64,
     /// Name of the task, such as `web.1`.
@@ -142,10 +143,17 @@ impl KeptLogs {
         Ok(logs)
     }
 
-    /// The logs of a service. A later service with the same name has another ID.
-    pub(crate) fn of_service(&self, service: ServiceId) -> io::Result<Vec<KeptLog>> {
-        let own = self.list()?.into_iter().filter(|log| log.service == service);
-        Ok(own.take(OF_SERVICE_MAX).collect())
+    /// The newest logs of each of these services. A later service with the same name has another ID.
+    pub(crate) fn of_services(&self, services: &[ServiceId]) -> io::Result<Vec<KeptLog>> {
+        let mut counts = BTreeMap::from_iter(services.iter().map(|id| (*id, 0)));
+        let mut logs = self.list()?;
+        logs.retain(|log| {
+            counts.get_mut(&log.service).is_some_and(|count| {
+                *count += 1;
+                *count <= OF_SERVICE_MAX
+            })
+        });
+        Ok(logs)
     }
 
     /// Holds the logs within their bounds. Never returns.
@@ -229,7 +237,7 @@ mod tests {
             fs::write(folder.join("log.json"), "0123456789").unwrap();
         }
         let logs = KeptLogs::new(root.path().to_owned(), LogSettings::default());
-        let of = |service| logs.of_service(ServiceId(service)).unwrap();
+        let of = |service| logs.of_services(&[ServiceId(service)]).unwrap();
         assert_eq!(of(1)[0].name, "my.web.1");
         let pruned = logs.remove(|created_ms| created_ms == 4);
         assert_eq!(Vec::from_iter(pruned.into_iter().map(Result::unwrap)), [10]);

@@ -1,8 +1,8 @@
-//! Follows the logs of a service on all nodes. `plan` decides which streams are open, and this module reads them.
+//! Follows the logs of services on all nodes. `plan` decides which streams are open, and this module reads them.
 
 mod plan;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -25,6 +25,8 @@ use plan::{Action, LogStreamPlan, NodeView, TaskView};
 const WAITING_LINES_MAX: usize = 32;
 /// Capacity of the queue for events of all nodes.
 const QUEUE: usize = 64;
+/// Number of log streams that share a connection. A connection at the port for users carries at most 256.
+const STREAMS_PER_CONNECTION: u64 = 128;
 /// Time limit for opening a log stream. After it, the node counts as unreachable.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(15);
 
@@ -42,7 +44,7 @@ pub const AT_ONCE: MergeTimeouts = MergeTimeouts {
 };
 
 /// The tasks whose logs a client wants.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Subject {
     /// The service of the tasks.
     pub service: ServiceId,
@@ -67,12 +69,10 @@ pub enum LogItem {
     Idle,
 }
 
-impl Subject {
-    /// The value of [`LogsRequest::kept_of`] that adds the tasks which the managers have forgotten. All nodes are asked then.
-    pub fn kept_of(&self) -> String {
-        self.task
-            .map_or_else(|| self.service.to_string(), |_| String::new())
-    }
+/// The value of [`LogsRequest::kept_of`] that adds the tasks which the managers have forgotten. All nodes are asked then.
+pub fn kept_of(subjects: &[Subject]) -> Vec<String> {
+    let whole = subjects.iter().filter(|subject| subject.task.is_none());
+    whole.map(|subject| subject.service.to_string()).collect()
 }
 
 /// An event of a log stream or of the cluster. Streams have numbers.
@@ -91,10 +91,14 @@ enum Event {
     Lost(Status),
 }
 
-/// Reads the logs of a service or task from all nodes, and sorts the lines by time.
+/// Reads the logs of services or tasks, with one stream from each node, and sorts the lines by time.
 pub struct Follower<E> {
     client: Client<E>,
-    subject: Subject,
+    subjects: BTreeSet<Subject>,
+    /// The followed services that exist, and so may get further tasks.
+    growing: BTreeSet<ServiceId>,
+    /// A node of 0.8 sends the kept logs of the last service of a request, and does not name it.
+    last_service: Option<ServiceId>,
     plan: LogStreamPlan,
     merge: Merge<(LogItem, OwnedSemaphorePermit)>,
     /// The node of each open stream.
@@ -116,14 +120,14 @@ pub struct Follower<E> {
 
 impl<E: CallError> Follower<E> {
     /// Learns the nodes and the tasks. `request` has the options for all logs, and `patience` is [`SORTED`] or [`AT_ONCE`].
-    /// The companion of `request` may be the name of any container of the tasks.
+    /// The companion of `request` may be the name of any container of the tasks, and must mean the same in all `subjects`.
     pub async fn open(
         client: &Client<E>,
-        subject: Subject,
+        subjects: &[Subject],
         mut request: LogsRequest,
         patience: MergeTimeouts,
     ) -> Result<Self, E> {
-        if !request.companion.is_empty() {
+        if let Some(subject) = subjects.first().filter(|_| !request.companion.is_empty()) {
             let (kind, id) = subject.task.map_or_else(
                 || (Kind::Service, subject.service.to_string()),
                 |task| (Kind::Task, task.to_string()),
@@ -139,7 +143,9 @@ impl<E: CallError> Follower<E> {
         let (follow, until_ns) = (request.follow, request.until_ns);
         let mut follower = Self {
             client: client.clone(),
-            subject,
+            subjects: subjects.iter().copied().collect(),
+            growing: BTreeSet::new(),
+            last_service: request.kept_of.last().and_then(|id| id.parse().ok()),
             plan: LogStreamPlan::new(request),
             merge: Merge::new(patience),
             nodes: BTreeMap::new(),
@@ -155,11 +161,11 @@ impl<E: CallError> Follower<E> {
         if until_ns > 0 {
             (follower.plan).end_at(until_ns.saturating_sub(crate::time::now_ns()) / 1_000_000);
         }
-        let service = subject.service.to_string();
+        let services = Vec::from_iter(subjects.iter().map(|subject| subject.service.to_string()));
         if follow {
-            follower.watch(vec![Kind::Node.into()], String::new()).await?;
+            follower.watch(vec![Kind::Node.into()], Vec::new()).await?;
             let kinds = vec![Kind::Task.into(), Kind::Service.into()];
-            follower.watch(kinds, service).await?;
+            follower.watch(kinds, services).await?;
             // Streams start only after both snapshots have arrived. Otherwise a node that is still unknown would count as removed.
             let mut snapshots = 0;
             while snapshots < 2
@@ -169,7 +175,7 @@ impl<E: CallError> Follower<E> {
                 follower.take(event)?;
             }
         } else {
-            let filter = [format!("service={service}")];
+            let filter = Vec::from_iter(services.iter().map(|id| format!("service={id}")));
             let (nodes, tasks) =
                 tokio::try_join!(client.list(Kind::Node, &[]), client.list(Kind::Task, &filter))?;
             nodes.into_iter().chain(tasks).for_each(|o| follower.update(o));
@@ -240,13 +246,13 @@ impl<E: CallError> Follower<E> {
         u64::try_from(self.began.elapsed().as_millis()).unwrap_or(u64::MAX)
     }
 
-    async fn watch(&mut self, kinds: Vec<i32>, service: String) -> Result<(), E> {
+    async fn watch(&mut self, kinds: Vec<i32>, services: Vec<String>) -> Result<(), E> {
         let opened = self
             .client
             .control()
             .watch(WatchRequest {
                 kinds,
-                service,
+                services,
                 shares_specs: true,
                 ..WatchRequest::default()
             })
@@ -278,7 +284,8 @@ impl<E: CallError> Follower<E> {
                 if let Some(node) = self.nodes.get(&stream)
                     && self.plan.accept_line(stream, &entry)
                 {
-                    if let Some(task) = kept_task(self.subject.service, *node, &entry)
+                    if let Some(service) = entry.service.parse().ok().or(self.last_service)
+                        && let Some(task) = kept_task(service, *node, &entry)
                         && !self.plan.knows(task.id)
                     {
                         self.news.push_back(LogItem::Task(Arc::new(task)));
@@ -340,15 +347,17 @@ impl<E: CallError> Follower<E> {
                     self.plan.remove_task(id);
                     self.news.push_back(LogItem::TaskRemoved(id));
                 }
-                Key::Service(_) => self.plan.close(),
+                Key::Service(id) => drop(self.growing.remove(&id)),
                 _ => {}
             }
         }
-        if self.subject.task.is_some() {
-            // The log of a single task never includes other tasks.
-            self.plan.close();
-        }
+        self.plan.set_closed(self.growing.is_empty());
         Ok(())
+    }
+
+    /// Whether the subjects have all tasks of a service, or with `task`, this one alone.
+    fn wants(&self, service: ServiceId, task: Option<TaskId>) -> bool {
+        self.subjects.contains(&Subject { service, task })
     }
 
     fn update(&mut self, object: Object) {
@@ -361,7 +370,10 @@ impl<E: CallError> Follower<E> {
                 self.plan.update_node(node.id, view);
                 self.news.push_back(LogItem::Node(node));
             }
-            Object::Task(task) if self.subject.task.is_none_or(|only| only == task.id) => {
+            Object::Service(service) if self.wants(service.id, None) => drop(self.growing.insert(service.id)),
+            Object::Task(task)
+                if self.wants(task.service, None) || self.wants(task.service, Some(task.id)) =>
+            {
                 let view = TaskView {
                     name: task.name(),
                     node: task.node,
@@ -383,6 +395,9 @@ impl<E: CallError> Follower<E> {
                 node,
                 request,
             } => {
+                if stream > 0 && stream.is_multiple_of(STREAMS_PER_CONNECTION) {
+                    self.client = self.client.on_one_connection();
+                }
                 self.merge.add(stream, self.waited_ms());
                 self.nodes.insert(stream, node);
                 let (host, events) = (self.client.host_of(Some(node)), self.events.clone());

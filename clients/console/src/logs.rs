@@ -245,7 +245,7 @@ fn viewer(query: &LogQuery, subject: &str, task: &TaskSpec, may_read: bool) -> M
 /// The request for the chosen lines, also those of forgotten tasks.
 fn node_request(subject: Subject, query: &LogQuery) -> Result<LogsRequest, PageError> {
     let mut request = query.request(now_ns())?;
-    request.kept_of = subject.kept_of();
+    request.kept_of = client::logs::kept_of(&[subject]);
     Ok(request)
 }
 
@@ -270,7 +270,7 @@ async fn stream(
         ..chosen
     };
     let reader = LogReader {
-        follower: Follower::open(&visit.daemon, subject, request, SORTED).await?,
+        follower: Follower::open(&visit.daemon, &[subject], request, SORTED).await?,
         collector: LogCollector::new(&query.search(), after),
         next_batch: Instant::now(),
     };
@@ -296,7 +296,7 @@ async fn download(
     name: &str,
 ) -> Result<Response, PageError> {
     let request = node_request(subject, query)?;
-    let follower = Follower::open(&visit.daemon, subject, request, SORTED).await?;
+    let follower = Follower::open(&visit.daemon, &[subject], request, SORTED).await?;
     let reader = LogReader {
         follower,
         collector: LogCollector::new(&query.search(), 0),

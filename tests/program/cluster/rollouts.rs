@@ -137,3 +137,30 @@ pub(crate) fn rollouts_are_steered(bed: &Bed) -> Outcome {
     equal("exit code", run.code, Some(2))?;
     equal("versions", versions(bed, 1)?, vec!["V=5".to_owned(); 5])
 }
+
+/// All hosts get the image while the first new task is watched. The second copy of a built image would reach only one more.
+pub(crate) fn the_image_goes_ahead(bed: &Bed) -> Outcome {
+    bed.ok(
+        1,
+        "service create -q --name web --mode global --update-monitor 0s web:v1",
+    )?;
+    let folder = bed.hosts.dir().join("next");
+    std::fs::create_dir(&folder)?;
+    std::fs::write(folder.join("Dockerfile"), "FROM web:v1\nCOPY Dockerfile /\n")?;
+    let id = bed.ok(1, &format!("image build -q -t web:v2 {}", folder.display()))?;
+    bed.ok(1, "service update -d --update-monitor 1h --image web:v2 web")?;
+    for host in bed.hosts.all() {
+        until("each host has the image", PATIENCE, || {
+            let held = bed.ok(host.number, "image ls -aq --no-trunc")?;
+            Ok(is(held.contains(id.trim()), true))
+        })?;
+    }
+    let images = bed.ok(1, "service ps --format {{.Image}} web")?;
+    equal("new tasks", images.matches("web:v2").count(), 1)?;
+    bed.ok(1, "service update -q --update-monitor 0s web")?;
+    let images = bed.ok(
+        1,
+        "service ps --filter desired-state=running --format {{.Image}} web",
+    )?;
+    equal("new tasks at the end", images.matches("web:v2").count(), 4)
+}

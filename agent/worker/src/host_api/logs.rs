@@ -104,9 +104,9 @@ fn kept_logs(
     if r.kept_of.is_empty() || r.tail == Some(0) {
         return Ok(Vec::new());
     }
-    let service = (r.kept_of.parse::<model::ServiceId>())
-        .map_err(|_| Status::invalid_argument("kept_of is not the ID of a service"))?;
-    let mut kept = (host.kept_logs.of_service(service))
+    let services: Result<Vec<model::ServiceId>, _> = r.kept_of.iter().map(|id| id.parse()).collect();
+    let services = services.map_err(|_| Status::invalid_argument("kept_of is not the ID of a service"))?;
+    let mut kept = (host.kept_logs.of_services(&services))
         .map_err(|error| Status::internal(format!("cannot list the logs of ended tasks: {error}")))?;
     kept.retain(|log| {
         log.companion == r.companion
@@ -142,7 +142,7 @@ impl Runs {
         else {
             return Ok(None);
         };
-        let kept = (host.kept_logs.of_service(task.service))
+        let kept = (host.kept_logs.of_services(&[task.service]))
             .map_err(|error| Status::internal(format!("cannot list the logs of earlier runs: {error}")))?;
         let earlier = Vec::from_iter(host.containers.earlier_runs(&task).iter().filter_map(|run| {
             if let Some(info) = host.runtime.inspect(&run.id.runtime_id(task.viewed_name())) {
@@ -237,19 +237,18 @@ pub(super) fn start(host: &HostService, r: &w::LogsRequest) -> Result<Response<E
         no_stderr: r.no_stderr,
         follow: r.follow,
     };
-    let origin = |container, task, task_name| w::LogEntry {
+    let origin = |container, task| w::LogEntry {
         container,
         task,
-        task_name,
         matched: pattern.is_some(),
         ..w::LogEntry::default()
     };
     let kept = kept.into_iter().map(|log| OpenLog {
-        origin: origin(
-            log.task.runtime_id(&log.companion),
-            log.task.to_string(),
-            log.name,
-        ),
+        origin: w::LogEntry {
+            task_name: log.name,
+            service: log.service.to_string(),
+            ..origin(log.task.runtime_id(&log.companion), log.task.to_string())
+        },
         lines: read_linked_log(log.folder, query, pattern.clone()),
         later: None,
         _place: kept_places.split(1),
@@ -277,7 +276,7 @@ pub(super) fn start(host: &HostService, r: &w::LogsRequest) -> Result<Response<E
         OpenLog {
             later,
             lines: (host.runtime).search_logs(&info.id, LogQuery { follow, ..query }, pattern.clone()),
-            origin: origin(info.id, task, String::new()),
+            origin: origin(info.id, task),
             _place: places.split(1),
         }
     });
@@ -411,6 +410,7 @@ async fn read(number: u64, mut log: OpenLog, events: mpsc::Sender<(u64, LogEvent
         }
         let entry = w::LogEntry {
             task_name: std::mem::take(&mut log.origin.task_name),
+            service: std::mem::take(&mut log.origin.service),
             time_ns: line.time_ns,
             stderr: line.stream == LogStream::Stderr,
             line: line.text,

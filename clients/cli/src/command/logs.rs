@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use client::logs::{Follower, LogItem, SORTED, Subject};
+use client::logs::{Follower, LogItem, SORTED, Subject, kept_of};
 use client::time;
 use client::whole_lines::WholeLines;
 use futures::stream::FuturesUnordered;
-use futures::{FutureExt, StreamExt, future};
+use futures::{FutureExt, StreamExt};
 use model::merge::{Merge, MergeTimeouts, Next};
 use model::spec::TaskSpec;
 use proto::host::{LogEntry, LogsRequest};
@@ -19,8 +19,6 @@ use crate::render;
 
 const _: () = assert!(client::whole_lines::PIECE == log_pattern::LOG_LINE_MAX);
 
-/// Number of logs that share a connection. Each needs a stream to every node, and two more while it is followed.
-const GROUP: usize = 10;
 /// The merge of several logs needs no limits, because each follower limits the wait for its nodes.
 const UNLIMITED: MergeTimeouts = MergeTimeouts {
     first_ms: u64::MAX,
@@ -274,16 +272,9 @@ pub(crate) async fn service_logs(client: &Client, args: ServiceLogsArgs) -> Resu
             ));
         }
     }
-    of_services(
-        client,
-        vec![ShownLog {
-            subject,
-            container,
-            prefixes,
-        }],
-        &args.which,
-    )
-    .await
+    let mut shown = ShownLogs::new(prefixes);
+    shown.add(subject, &container);
+    of_services(client, shown, &args.which).await
 }
 
 /// The containers of a task whose logs are shown. An empty name means the first.
@@ -311,23 +302,11 @@ pub(crate) async fn stack_logs(client: &Client, args: StackLogsArgs) -> Result<u
             .collect(),
         ..LinePrefixes::default()
     };
-    let mut shown = Vec::new();
-    for service in &services {
-        for name in logged_containers(&service.spec.task, chosen) {
-            let mut prefixes = prefixes.clone();
-            if !name.is_empty() {
-                prefixes
-                    .keys
-                    .insert(service.id, format!("{}/{name}", service.spec.name));
-            }
-            shown.push(ShownLog {
-                subject: Subject {
-                    service: service.id,
-                    task: None,
-                },
-                container: name.to_owned(),
-                prefixes,
-            });
+    let mut shown = ShownLogs::new(prefixes);
+    for own in &services {
+        for name in logged_containers(&own.spec.task, chosen) {
+            let (service, task) = (own.id, None);
+            shown.add(Subject { service, task }, name);
         }
     }
     if let Some(name) = chosen.filter(|_| shown.is_empty()) {
@@ -338,39 +317,76 @@ pub(crate) async fn stack_logs(client: &Client, args: StackLogsArgs) -> Result<u
     of_services(client, shown, &args.which).await
 }
 
-/// The log of one container in each task of a subject.
-pub(super) struct ShownLog {
-    pub(super) subject: Subject,
+/// The logs that a command shows. Those of containers with the same name are read together.
+pub(super) struct ShownLogs {
+    prefixes: LinePrefixes,
+    by_container: BTreeMap<String, ShownLog>,
+}
+
+impl ShownLogs {
+    pub(super) fn new(prefixes: LinePrefixes) -> Self {
+        Self {
+            prefixes,
+            by_container: BTreeMap::new(),
+        }
+    }
+
+    /// Adds the log of one container in each task of a subject. An empty name means the first container.
+    pub(super) fn add(&mut self, subject: Subject, container: &str) {
+        let log = (self.by_container.entry(container.to_owned())).or_insert_with(|| ShownLog {
+            subjects: Vec::new(),
+            container: container.to_owned(),
+            prefixes: self.prefixes.clone(),
+        });
+        log.subjects.push(subject);
+        if let Some(key) = (self.prefixes.keys.get(&subject.service)).filter(|_| !container.is_empty()) {
+            (log.prefixes.keys).insert(subject.service, format!("{key}/{container}"));
+        }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.by_container.is_empty()
+    }
+}
+
+/// The log of one container in each task of some subjects.
+struct ShownLog {
+    subjects: Vec<Subject>,
     /// Name of the container; empty for the first.
-    pub(super) container: String,
-    pub(super) prefixes: LinePrefixes,
+    container: String,
+    prefixes: LinePrefixes,
 }
 
 impl ShownLog {
     fn request(&self, which: &Which) -> LogsRequest {
         LogsRequest {
-            kept_of: self.subject.kept_of(),
+            kept_of: kept_of(&self.subjects),
             companion: self.container.clone(),
             ..which.request()
         }
     }
 
+    /// Whether the subjects are single tasks.
+    fn is_of_tasks(&self) -> bool {
+        self.subjects.iter().all(|subject| subject.task.is_some())
+    }
+
     /// The number of first lines to leave out, by task. Nodes apply `--tail` to each task, but all runs of a replica have one log.
     async fn surplus(&self, client: &Client, which: &Which) -> Result<BTreeMap<String, u64>, Fail> {
         let mut surplus = BTreeMap::new();
-        let Some(tail) = which.tail.filter(|tail| *tail > 0 && self.subject.task.is_none()) else {
+        let Some(tail) = which.tail.filter(|tail| *tail > 0 && !self.is_of_tasks()) else {
             return Ok(surplus);
         };
         let request = LogsRequest {
             follow: false,
             ..self.request(which)
         };
-        let mut follower = Follower::open(client, self.subject, request, SORTED).await?;
+        let mut follower = Follower::open(client, &self.subjects, request, SORTED).await?;
         let (mut slots, mut lines) = (BTreeMap::new(), WholeLines::default());
         let mut runs = BTreeMap::<String, (u64, u64)>::new();
         while let Some(item) = follower.next().await? {
             if let LogItem::Task(task) = item {
-                slots.insert(task.id.to_string(), task.slot);
+                slots.insert(task.id.to_string(), (task.service, task.slot));
             } else if let LogItem::Line(_, entry) = item
                 && let Some(line) = lines.take(entry)
             {
@@ -390,12 +406,13 @@ impl ShownLog {
 }
 
 /// Shows the logs of several services or tasks. All lines are sorted by time.
-pub(super) async fn of_services(client: &Client, mut logs: Vec<ShownLog>, which: &Which) -> Result<u8, Fail> {
+pub(super) async fn of_services(client: &Client, logs: ShownLogs, which: &Which) -> Result<u8, Fail> {
+    let mut logs = Vec::from_iter(logs.by_container.into_values());
     let mut warnings = BTreeSet::new();
     show(client, &mut logs, which, &mut warnings).await?;
     // A warning is an error only for a single task, because its log is then missing completely.
     Ok(u8::from(
-        !warnings.is_empty() && logs.iter().any(|log| log.subject.task.is_some()),
+        !warnings.is_empty() && logs.iter().any(ShownLog::is_of_tasks),
     ))
 }
 
@@ -413,18 +430,16 @@ async fn show(
     // A follower is either being read, or waits in the merge with its next line.
     let mut reading = FuturesUnordered::new();
     let mut merge = Merge::<(usize, LogEntry, Box<Follower<Fail>>)>::new(UNLIMITED);
-    let mut surplus = Vec::<BTreeMap<String, u64>>::new();
-    for group in logs.chunks(GROUP) {
+    let mut surplus = Vec::new();
+    for log in &*logs {
         let client = &client.on_one_connection();
-        surplus.extend(future::try_join_all(group.iter().map(|log| log.surplus(client, which))).await?);
-        for log in group {
-            let mut follower = Follower::open(client, log.subject, log.request(which), SORTED).await?;
-            if log.prefixes.is_compose {
-                follower.hide_removed_replicas();
-            }
-            merge.add(reading.len() as u64, 0);
-            reading.push(read(reading.len(), Box::new(follower)));
+        surplus.push(log.surplus(client, which).await?);
+        let mut follower = Follower::open(client, &log.subjects, log.request(which), SORTED).await?;
+        if log.prefixes.is_compose {
+            follower.hide_removed_replicas();
         }
+        merge.add(reading.len() as u64, 0);
+        reading.push(read(reading.len(), Box::new(follower)));
     }
     let mut out = Output::new(which.timestamps);
     let mut lines = Vec::from_iter(logs.iter().map(|_| WholeLines::default()));
@@ -461,7 +476,7 @@ async fn show(
                 continue;
             }
             LogItem::Warning(text) => {
-                // The followers of several services find the same lost node.
+                // The followers of several containers find the same lost node.
                 if warnings.insert(text.clone()) || (which.follow && logs.len() == 1) {
                     render::warn(&text);
                 }

@@ -89,7 +89,7 @@ pub(super) struct LogStreamPlan {
     read: BTreeMap<TaskId, ReadPosition>,
     /// The tasks that had started at the first actions. `tail` limits only their logs, because all lines of the others are new.
     earlier: Option<BTreeSet<TaskId>>,
-    /// Whether the service gets no further tasks.
+    /// Whether the services get no further tasks.
     closed: bool,
     /// The time after which no new lines are awaited.
     end_ms: Option<u64>,
@@ -169,9 +169,9 @@ impl LogStreamPlan {
         self.nodes.remove(&id);
     }
 
-    /// Records that the service gets no further tasks.
-    pub(super) fn close(&mut self) {
-        self.closed = true;
+    /// Records whether the services get no further tasks.
+    pub(super) fn set_closed(&mut self, closed: bool) {
+        self.closed = closed;
     }
 
     /// Records that a node has opened a stream.
@@ -192,8 +192,8 @@ impl LogStreamPlan {
         let Some((start, repeated)) = open.tasks.get_mut(&id) else {
             // Only the first line of a kept log has the name of its task.
             if let Some(hidden) = &mut self.hidden
-                && !entry.task_name.is_empty()
-                && !self.tasks.is_empty()
+                && let Some(service) = service_in(&entry.task_name)
+                && (self.tasks.values()).any(|task| service_in(&task.name) == Some(service))
                 && self.tasks.values().all(|task| task.name != entry.task_name)
             {
                 hidden.insert(id);
@@ -383,6 +383,11 @@ impl LogStreamPlan {
             names.join(", ")
         ))
     }
+}
+
+/// The name of the service in that of a task, such as `web.1`.
+fn service_in(task: &str) -> Option<&str> {
+    Some(task.rsplit_once('.')?.0)
 }
 
 #[cfg(test)]
@@ -588,7 +593,7 @@ mod tests {
         for id in [11, 12, 21, 22] {
             plan.remove_task(TaskId(id));
         }
-        plan.close();
+        plan.set_closed(true);
         assert!(!plan.is_complete());
         plan.stream_ended(0, Ok(()), 4);
         plan.stream_ended(1, Ok(()), 4);
@@ -629,7 +634,7 @@ mod tests {
     #[test]
     fn each_node_is_asked_once_for_kept_logs() {
         let mut plan = plan(true);
-        plan.query.kept_of = "service".into();
+        plan.query.kept_of = vec!["service".into()];
         plan.update_node(NodeId(3), node("h3", false));
         plan.update_node(NodeId(4), node("h4", true));
         let actions = plan.next_actions(0);
@@ -649,7 +654,7 @@ mod tests {
     #[test]
     fn only_the_kept_logs_of_removed_replicas_are_hidden() {
         let mut plan = plan(false);
-        plan.query.kept_of = "service".into();
+        plan.query.kept_of = vec!["service".into()];
         plan.hide_removed_replicas();
         plan.next_actions(0);
         for (id, name, is_shown) in [
@@ -657,6 +662,8 @@ mod tests {
             (2, "web.9", false),
             (1, "", true),
             (2, "", false),
+            // This service has no task, unlike the other one.
+            (4, "asleep.1", true),
         ] {
             let mut entry = line(id, 5);
             entry.task_name = name.into();

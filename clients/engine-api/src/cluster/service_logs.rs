@@ -61,7 +61,7 @@ async fn open(
 ) -> Result<Response, ApiError> {
     let follow = request.follow;
     let patience = if follow { AT_ONCE } else { SORTED };
-    let mut follower = Follower::open(&daemon, subject, request, patience).await?;
+    let mut follower = Follower::open(&daemon, &[subject], request, patience).await?;
     let shown = format.clone();
     let body = growing(|out| async move {
         let mut warnings = Vec::new();

@@ -227,7 +227,7 @@ pub(super) async fn logs(client: &Client, project: &Deployed, args: ComposeLogsA
         .keys
         .extend(members.iter().map(|m| (m.service.id, m.key.clone())));
     let chosen = args.which.choice.container_name.as_deref();
-    let mut shown = Vec::new();
+    let mut shown = logs::ShownLogs::new(prefixes);
     for member in members {
         let (service, mut task) = (member.service.id, None);
         if let Some(index) = args.index {
@@ -247,15 +247,7 @@ pub(super) async fn logs(client: &Client, project: &Deployed, args: ComposeLogsA
             keys.is_empty() || own.any(|(_, only)| [chosen, Some(*name)].contains(&only.as_deref()))
         };
         for name in names.into_iter().filter(is_named) {
-            let mut prefixes = prefixes.clone();
-            if !name.is_empty() {
-                prefixes.keys.insert(service, format!("{}/{name}", member.key));
-            }
-            shown.push(logs::ShownLog {
-                subject: Subject { service, task },
-                container: name.to_owned(),
-                prefixes,
-            });
+            shown.add(Subject { service, task }, name);
         }
     }
     if let Some(name) = chosen

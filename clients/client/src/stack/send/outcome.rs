@@ -156,7 +156,7 @@ pub async fn last_lines<E: CallError>(client: &Client<E>, task: &Task) -> Result
     if request.companion != task.spec.main_name() {
         last.companion.clone_from(&request.companion);
     }
-    let mut follower = Follower::open(client, subject, request, AT_ONCE).await?;
+    let mut follower = Follower::open(client, &[subject], request, AT_ONCE).await?;
     while let Some(item) = follower.next().await? {
         last.add(item);
     }

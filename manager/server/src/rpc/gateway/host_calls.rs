@@ -343,10 +343,12 @@ impl HostCall<'_> {
             }
         }
         request.containers = kept;
-        match self.service(&request.kept_of) {
-            Some(service) if self.sight.sees(&service) => self.require(self.needs, service.stack())?,
+        for id in std::mem::take(&mut request.kept_of) {
             // A removed service has no stack, so no token may read its logs. A foreign service looks the same.
-            _ => request.kept_of.clear(),
+            if let Some(service) = self.service(&id).filter(|service| self.sight.sees(service)) {
+                self.require(self.needs, service.stack())?;
+                request.kept_of.push(id);
+            }
         }
         Ok(())
     }
@@ -498,18 +500,15 @@ impl HostCall<'_> {
         };
         let logs =
             (self.name == HostRpc::Logs).then(|| decode::<w::LogsRequest>(message).unwrap_or_default());
-        let kept = logs
-            .and_then(|logs| self.service(&logs.kept_of))
+        let kept = (logs.iter().flat_map(|logs| &logs.kept_of))
+            .filter_map(|id| self.service(id))
             .map(|service| AuditedObject {
                 kind: "service".into(),
                 name: service.name().to_owned(),
                 stack: service.stack().map(str::to_owned),
                 changes: Vec::new(),
             });
-        kept.into_iter()
-            .chain(names.iter().map(describe))
-            .take(NAMED_MAX)
-            .collect()
+        kept.chain(names.iter().map(describe)).take(NAMED_MAX).collect()
     }
 }
 
@@ -622,7 +621,7 @@ mod tests {
                 volumes: Vec::new(),
             };
             let request = w::LogsRequest {
-                kept_of: ServiceId(service).to_string(),
+                kept_of: vec![ServiceId(service).to_string()],
                 ..w::LogsRequest::default()
             };
             let sent = call
