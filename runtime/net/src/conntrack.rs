@@ -17,7 +17,7 @@ use tokio::sync::{Mutex, oneshot};
 use crate::error::{NetError, failed_to};
 use crate::family::Family;
 use crate::sys;
-use crate::sys::conntrack::{self, Flow};
+use crate::sys::conntrack::{self, Flow, Stale};
 use crate::sys::netlink::Socket;
 
 /// Maximum number of requests that are answered with one read of the kernel's table.
@@ -44,15 +44,6 @@ enum Request {
     ),
     /// Asks whether clients have TCP connections to any of these servers.
     IsConnected(Vec<IpAddr>, oneshot::Sender<Result<bool, NetError>>),
-}
-
-/// Which tracked flows to a server must be removed.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Stale {
-    /// All UDP flows. The server still runs, but new clients go to other servers.
-    Datagrams,
-    /// All flows without an answer. The server has gone, so it will never answer.
-    Unanswered,
 }
 
 /// Servers whose unanswered flows are being removed.
@@ -181,17 +172,17 @@ impl Conntrack {
     }
 }
 
-/// Lets the kernel remove the UDP flows to a few servers by itself, which is many times as fast as a read of its table. The servers
+/// Lets the kernel remove the flows to a few servers by itself, which is many times as fast as a read of its table. The servers
 /// for which it cannot do that stay in the requests.
 fn forget_without_read(socket: &mut Socket, requests: &mut [Request]) {
     let sets = Vec::from_iter(requests.iter_mut().filter_map(|request| match request {
-        Request::ForgetServers(servers, Stale::Datagrams, _) => Some(servers),
+        Request::ForgetServers(servers, stale, _) => Some((servers, *stale)),
         _ => None,
     }));
-    if sets.iter().map(|servers| servers.len()).sum::<usize>() <= PICKED_MAX {
-        for servers in sets {
+    if sets.iter().map(|(servers, _)| servers.len()).sum::<usize>() <= PICKED_MAX {
+        for (servers, stale) in sets {
             servers.retain(|server| match server {
-                IpAddr::V4(server) => conntrack::forget_udp_flows_of(socket, *server).is_err(),
+                IpAddr::V4(server) => conntrack::forget_flows_of(socket, *server, stale).is_err(),
                 IpAddr::V6(_) => true,
             });
         }

@@ -17,6 +17,7 @@ const CTA_TUPLE_REPLY: u16 = 2;
 const CTA_STATUS: u16 = 3;
 const CTA_PROTOINFO: u16 = 4;
 const CTA_FILTER: u16 = 25;
+const CTA_STATUS_MASK: u16 = 26;
 const CTA_FILTER_ORIG_FLAGS: u16 = 1;
 const CTA_FILTER_REPLY_FLAGS: u16 = 2;
 const CTA_TUPLE_IP: u16 = 1;
@@ -101,17 +102,31 @@ pub(crate) fn flows_of(socket: &mut Socket, server: Ipv4Addr) -> io::Result<Vec<
     list(socket, Family::V4, request)
 }
 
-/// Removes the UDP flows that a server answers. Unlike a list, this skips the empty buckets of the kernel's table without a lock.
+/// Which tracked flows to a server must be removed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Stale {
+    /// All UDP flows. The server still runs, but new clients go to other servers.
+    Datagrams,
+    /// All flows without an answer. The server has gone, so it will never answer.
+    Unanswered,
+}
+
+/// Removes the stale flows to a server. Unlike a list, this skips the empty buckets of the kernel's table without a lock.
 ///
 /// A kernel before Linux 6.12 takes the filter for an incomplete tuple, and refuses it.
-pub(crate) fn forget_udp_flows_of(socket: &mut Socket, server: Ipv4Addr) -> io::Result<()> {
+pub(crate) fn forget_flows_of(socket: &mut Socket, server: Ipv4Addr, stale: Stale) -> io::Result<()> {
     const UDP: u8 = 17;
-    let mut request = Message::new(
-        IPCTNL_MSG_CT_DELETE,
-        REQUEST | ACK,
-        &[Family::V4.number(), 0, 0, 0],
-    );
-    choose_server(&mut request, server, Some(UDP));
+    let fixed = [Family::V4.number(), 0, 0, 0];
+    let mut request = Message::new(IPCTNL_MSG_CT_DELETE, REQUEST | ACK, &fixed);
+    match stale {
+        Stale::Datagrams => choose_server(&mut request, server, Some(UDP)),
+        Stale::Unanswered => {
+            choose_server(&mut request, server, None);
+            request
+                .put(CTA_STATUS, &[0; 4])
+                .put(CTA_STATUS_MASK, &[0, 0, 0, IPS_SEEN_REPLY]);
+        }
+    }
     socket.request(request)
 }
 
