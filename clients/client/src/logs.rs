@@ -84,6 +84,8 @@ enum Event {
     PastEnded(u64),
     /// A line, and the permit that limits the waiting lines of its node.
     Line(u64, LogEntry, OwnedSemaphorePermit),
+    /// The log of one task has ended, with a failure or an empty text. The stream goes on.
+    LogEnded(u64, TaskId, String),
     Ended(u64, Result<(), Status>),
     /// Nodes, tasks or the service have changed.
     Changed(WatchEvent),
@@ -295,6 +297,12 @@ impl<E: CallError> Follower<E> {
                         .push(stream, time, (LogItem::Line(*node, entry), permit));
                 }
             }
+            Event::LogEnded(stream, task, failure) => {
+                if let Some(action) = self.plan.log_ended(stream, task, &failure, self.now()) {
+                    self.act(action);
+                }
+                self.due_ms = Some(0);
+            }
             // Another attempt would be refused too.
             Event::Ended(_, Err(status))
                 if matches!(
@@ -312,7 +320,7 @@ impl<E: CallError> Follower<E> {
             {
                 let host = self.nodes.get(&stream).map(|node| self.plan.hostname(*node));
                 return Err(Status::resource_exhausted(format!(
-                    "cannot read the logs on node {}: {}, or ask for fewer services or tasks",
+                    "cannot read the logs on node {}: {}, or read one service with `rswarm service logs`",
                     host.unwrap_or_default(),
                     status.message()
                 ))
@@ -449,6 +457,10 @@ async fn read(
     {
         let event = if entry.past_ended {
             Event::PastEnded(stream)
+        } else if entry.log_ended
+            && let Ok(task) = entry.task.parse()
+        {
+            Event::LogEnded(stream, task, entry.failure)
         } else if entry.searching {
             Event::Searching(stream)
         } else if !entry.absent.is_empty() {

@@ -428,12 +428,17 @@ pub(crate) fn with_control<T>(
     host: &Host,
     calls: impl AsyncFnOnce(ControlClient<Channel>) -> T,
 ) -> Result<T, String> {
+    with_channel(host, async |channel| calls(ControlClient::new(channel)).await)
+}
+
+/// Runs `calls` with a connection to the socket of a host.
+pub(crate) fn with_channel<T>(host: &Host, calls: impl AsyncFnOnce(Channel) -> T) -> Result<T, String> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
         .map_err(|e| e.to_string())?;
     runtime.block_on(async {
         let channel = proto::channel::connect(&host.socket()).await;
-        Ok(calls(ControlClient::new(channel.map_err(|e| e.to_string())?)).await)
+        Ok(calls(channel.map_err(|e| e.to_string())?).await)
     })
 }

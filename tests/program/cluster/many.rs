@@ -9,9 +9,13 @@ use std::time::{Duration, Instant};
 
 use hosts::Host;
 use proto::control::{CreateRequest, Spec, spec};
+use proto::host::LogsRequest;
+use proto::host::host_client::HostClient;
 use proto::types::ConfigSpec;
 
-use crate::bed::{Bed, Outcome, PATIENCE, contains, equal, fail, is, until, with_control, within};
+use crate::bed::{
+    Bed, Outcome, PATIENCE, contains, equal, fail, is, until, with_channel, with_control, within,
+};
 use crate::failover::SLEEPERS;
 use crate::strain::lasts;
 
@@ -296,7 +300,19 @@ pub(crate) fn logs_beyond_the_limit_of_a_node(bed: &Bed) -> Outcome {
             (Some(0), REPLICAS),
         ))
     })?;
-    Ok(())
+    // Short logs take turns, so one request may have more of them than the node has places.
+    let request = LogsRequest {
+        containers: vec![bed.ok(1, "ps -ql")?.trim().to_owned(); 1500],
+        ..LogsRequest::default()
+    };
+    let lines = with_channel(host, async |channel| {
+        let (mut entries, mut lines) = (HostClient::new(channel).logs(request).await?.into_inner(), 0);
+        while entries.message().await?.is_some() {
+            lines += 1;
+        }
+        Ok::<_, tonic::Status>(lines)
+    })?;
+    equal("lines of one request", lines?, 1500)
 }
 
 /// Each node gets more calls than it takes connections from a stranger, and the command more streams than it may open files.

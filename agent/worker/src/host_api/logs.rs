@@ -4,6 +4,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use agent_core::single::Phase;
+use futures::FutureExt;
+use futures::future::{self, BoxFuture};
 use model::merge::{Merge, MergeTimeouts, Next};
 use proto::host as w;
 use runtime::{ContainerInfo, LogLines, LogPattern, LogQuery, LogStream, read_linked_log};
@@ -29,6 +31,13 @@ const PATIENCE: MergeTimeouts = MergeTimeouts {
 const PROGRESS_EVERY: Duration = Duration::from_millis(40);
 /// Interval at which a follower looks whether an ended container has started again.
 const RESTART_POLL: Duration = Duration::from_millis(500);
+
+/// Maximum number of logs of containers that a request opens at once. Its further logs wait for a place.
+const OPENED_AT_ONCE: usize = 512;
+/// Longest such wait. The merge needs the first line of every log, so too many long logs would wait for each other for ever.
+const PLACE_WAIT: Duration = Duration::from_secs(10);
+/// The name of the node's limit in errors.
+const READERS: &str = "logs being read";
 
 /// Follows a container through its restarts inside a task. The client cannot do that, because the stream goes on for other tasks.
 struct LaterRuns {
@@ -76,10 +85,13 @@ struct OpenLog {
     origin: w::LogEntry,
     lines: LogLines,
     later: Option<Box<LaterRuns>>,
+    /// Whether the client learns of the end of this log, while the others go on.
+    tells_end: bool,
     /// Counts the log among those that the node reads.
     _place: Option<OwnedSemaphorePermit>,
 }
 
+type PendingLog = BoxFuture<'static, Result<OpenLog, Status>>;
 type Sender = mpsc::Sender<Result<w::LogEntry, Status>>;
 
 /// Whether the output of a container is discarded, because its log driver is `none`.
@@ -195,6 +207,7 @@ impl Runs {
                 origin: self.origin.clone(),
                 lines: open(&run, query),
                 later: None,
+                tells_end: false,
                 _place: self.places.split(1),
             });
             later = run;
@@ -227,7 +240,8 @@ pub(super) fn start(host: &HostService, r: &w::LogsRequest) -> Result<Response<E
         [only] if !r.lenient => Runs::of(host, &only.id, pattern.is_some())?,
         _ => None,
     };
-    let mut places = admit(&host.readers, found.len(), "logs being read")?;
+    let further = found.split_off(found.len().min(OPENED_AT_ONCE));
+    let mut places = admit(&host.readers, found.len(), READERS)?;
     let mut kept_places = admit(&host.kept_readers, kept.len(), "logs of ended tasks being read")?;
     let query = LogQuery {
         tail: r.tail.map(|t| usize::try_from(t).unwrap_or(usize::MAX)),
@@ -237,29 +251,77 @@ pub(super) fn start(host: &HostService, r: &w::LogsRequest) -> Result<Response<E
         no_stderr: r.no_stderr,
         follow: r.follow,
     };
-    let origin = |container, task| w::LogEntry {
-        container,
-        task,
-        matched: pattern.is_some(),
-        ..w::LogEntry::default()
-    };
-    let kept = kept.into_iter().map(|log| OpenLog {
-        origin: w::LogEntry {
-            task_name: log.name,
-            service: log.service.to_string(),
-            ..origin(log.task.runtime_id(&log.companion), log.task.to_string())
-        },
-        lines: read_linked_log(log.folder, query, pattern.clone()),
-        later: None,
-        _place: kept_places.split(1),
+    let opener = Arc::new(LogOpener {
+        host: host.clone(),
+        query,
+        pattern: pattern.clone(),
+        follows_restarts: r.lenient && r.until_ns == 0,
+        tells_end: r.follow && r.tells_progress,
     });
-    let logs = found.into_iter().map(|info| {
+    let kept = kept
+        .into_iter()
+        .map(|log| opener.of_kept(log, kept_places.split(1)));
+    let first = found
+        .into_iter()
+        .map(|info| opener.of_container(info, places.split(1)));
+    let mut logs = Vec::from_iter(kept.chain(first).map(at_once));
+    logs.extend(
+        further
+            .into_iter()
+            .map(|info| opener.clone().in_turn(info).boxed()),
+    );
+    let (sender, receiver) = mpsc::channel(QUEUE);
+    let tells_progress = r.tells_progress;
+    tokio::spawn(async move {
+        if let Some(runs) = runs {
+            logs.extend(runs.open_earlier(query, pattern).await.into_iter().map(at_once));
+        }
+        send(logs, absent, sender, tells_progress).await;
+    });
+    Ok(Response::new(ReceiverStream::new(receiver)))
+}
+
+/// Opens the logs of one request.
+struct LogOpener {
+    host: HostService,
+    query: LogQuery,
+    pattern: Option<LogPattern>,
+    follows_restarts: bool,
+    tells_end: bool,
+}
+
+impl LogOpener {
+    fn origin(&self, container: String, task: String) -> w::LogEntry {
+        w::LogEntry {
+            container,
+            task,
+            matched: self.pattern.is_some(),
+            ..w::LogEntry::default()
+        }
+    }
+
+    fn of_kept(&self, log: KeptLog, place: Option<OwnedSemaphorePermit>) -> OpenLog {
+        OpenLog {
+            origin: w::LogEntry {
+                task_name: log.name,
+                service: log.service.to_string(),
+                ..self.origin(log.task.runtime_id(&log.companion), log.task.to_string())
+            },
+            lines: read_linked_log(log.folder, self.query, self.pattern.clone()),
+            later: None,
+            tells_end: false,
+            _place: place,
+        }
+    }
+
+    fn of_container(&self, info: ContainerInfo, place: Option<OwnedSemaphorePermit>) -> OpenLog {
+        let (host, query) = (&self.host, self.query);
         // As in Docker, nobody waits for the output of a container that was never started.
         let entry = host.containers.get(&info.id);
         let is_new = entry.is_some_and(|entry| entry.record().phase == Phase::Created);
         let follow = query.follow && !is_new;
         let task = info.labels.get(TASK_LABEL).cloned().unwrap_or_default();
-        let is_continued = follow && r.lenient && r.until_ns == 0 && may_restart(host, &info.id);
+        let is_continued = follow && self.follows_restarts && may_restart(host, &info.id);
         let later = is_continued.then(|| {
             let since_ns = query.since_ns.max(crate::clock::now().0 * 1_000_000);
             Box::new(LaterRuns {
@@ -269,29 +331,35 @@ pub(super) fn start(host: &HostService, r: &w::LogsRequest) -> Result<Response<E
                     since_ns,
                     ..query
                 },
-                pattern: pattern.clone(),
+                pattern: self.pattern.clone(),
                 started_ms: info.started_ms,
             })
         });
         OpenLog {
             later,
-            lines: (host.runtime).search_logs(&info.id, LogQuery { follow, ..query }, pattern.clone()),
-            origin: origin(info.id, task),
-            _place: places.split(1),
+            lines: (host.runtime).search_logs(&info.id, LogQuery { follow, ..query }, self.pattern.clone()),
+            origin: self.origin(info.id, task),
+            tells_end: self.tells_end,
+            _place: place,
         }
-    });
-    let (sender, receiver) = mpsc::channel(QUEUE);
-    let (mut logs, tells_progress) = (Vec::from_iter(kept.chain(logs)), r.tells_progress);
-    tokio::spawn(async move {
-        if let Some(runs) = runs {
-            logs.extend(runs.open_earlier(query, pattern).await);
-        }
-        send(logs, absent, sender, tells_progress).await;
-    });
-    Ok(Response::new(ReceiverStream::new(receiver)))
+    }
+
+    /// Opens a log when the node has a place for it. A log with few lines leaves its place at once.
+    async fn in_turn(self: Arc<Self>, info: ContainerInfo) -> Result<OpenLog, Status> {
+        let freed = tokio::time::timeout(PLACE_WAIT, self.host.readers.clone().acquire_owned()).await;
+        let place = match freed {
+            Ok(Ok(place)) => place,
+            _ => admit(&self.host.readers, 1, READERS)?,
+        };
+        Ok(self.of_container(info, Some(place)))
+    }
 }
 
-async fn send(logs: Vec<OpenLog>, absent: Vec<String>, sender: Sender, tells_progress: bool) {
+fn at_once(log: OpenLog) -> PendingLog {
+    future::ok(log).boxed()
+}
+
+async fn send(logs: Vec<PendingLog>, absent: Vec<String>, sender: Sender, tells_progress: bool) {
     for absent in absent {
         let entry = w::LogEntry {
             absent,
@@ -317,7 +385,7 @@ enum LogEvent {
     Ended,
 }
 
-async fn merge(logs: Vec<OpenLog>, sender: &Sender, tells_progress: bool) {
+async fn merge(logs: Vec<PendingLog>, sender: &Sender, tells_progress: bool) {
     let (events, mut queue) = mpsc::channel(AHEAD);
     let began = Instant::now();
     let now = || u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
@@ -327,7 +395,14 @@ async fn merge(logs: Vec<OpenLog>, sender: &Sender, tells_progress: bool) {
     let (mut in_past, mut owes_end_of_past) = (logs.len(), tells_progress);
     for (number, log) in (0u64..).zip(logs) {
         merge.add(number, now());
-        readers.spawn(read(number, log, events.clone()));
+        let (events, sender) = (events.clone(), sender.clone());
+        readers.spawn(async move {
+            match log.await {
+                Ok(log) => read(number, log, events).await,
+                // The error ends the stream, which ends the other readers.
+                Err(refusal) => sender.send(Err(refusal)).await.ok().and(None),
+            }
+        });
     }
     drop(events);
     let take = |merge: &mut Merge<_>, in_past: &mut usize, (number, event): (u64, LogEvent)| match event {
@@ -385,7 +460,7 @@ async fn merge(logs: Vec<OpenLog>, sender: &Sender, tells_progress: bool) {
 async fn read(number: u64, mut log: OpenLog, events: mpsc::Sender<(u64, LogEvent)>) -> Option<Status> {
     let mut failure: Option<String> = None;
     let ahead = Arc::new(Semaphore::new(AHEAD));
-    let mut is_past = true;
+    let (mut is_past, mut last_ns) = (true, 0);
     while let Ok(place) = ahead.clone().acquire_owned().await {
         let line = if is_past {
             log.lines.recv_past().await
@@ -408,6 +483,7 @@ async fn read(number: u64, mut log: OpenLog, events: mpsc::Sender<(u64, LogEvent
         if let Some(later) = &mut log.later {
             later.query.since_ns = later.query.since_ns.max(line.time_ns + 1);
         }
+        last_ns = line.time_ns;
         let entry = w::LogEntry {
             task_name: std::mem::take(&mut log.origin.task_name),
             service: std::mem::take(&mut log.origin.service),
@@ -418,9 +494,20 @@ async fn read(number: u64, mut log: OpenLog, events: mpsc::Sender<(u64, LogEvent
         };
         events.send((number, LogEvent::Line(entry, place))).await.ok()?;
     }
+    let failure = failure.map(|error| {
+        format!("lines may be missing, because a log file cannot be read: {error}: the log of the daemon names its folder")
+    });
+    if log.tells_end {
+        let end = w::LogEntry {
+            searching: true,
+            log_ended: true,
+            failure: failure.clone().unwrap_or_default(),
+            time_ns: last_ns,
+            ..log.origin
+        };
+        let place = ahead.acquire_owned().await.ok()?;
+        events.send((number, LogEvent::Line(end, place))).await.ok()?;
+    }
     let _ = events.send((number, LogEvent::Ended)).await;
-    let error = failure?;
-    Some(Status::data_loss(format!(
-        "lines may be missing, because a log file cannot be read: {error}: the log of the daemon names its folder"
-    )))
+    failure.map(Status::data_loss)
 }

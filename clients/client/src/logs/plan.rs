@@ -221,6 +221,33 @@ impl LogStreamPlan {
         true
     }
 
+    /// Records the end of one log in a stream that goes on. Its node may restart the task, so a later stream asks for it again.
+    pub(super) fn log_ended(
+        &mut self,
+        stream: u64,
+        id: TaskId,
+        failure: &str,
+        now_ms: u64,
+    ) -> Option<Action> {
+        let open = self.streams.get_mut(&stream)?;
+        open.tasks.remove(&id)?;
+        let (node, task) = (open.node, self.tasks.get(&id)?.clone());
+        if task.ended || !self.query.follow {
+            self.finished.insert(id);
+        } else {
+            self.pause(node, now_ms);
+        }
+        (!failure.is_empty()).then(|| Action::Warn(format!("{}: {failure}", task.name)))
+    }
+
+    /// Lets the next stream to a node wait. A pause is never extended, or a long rollout would hold back the logs of its new tasks.
+    fn pause(&mut self, node: NodeId, now_ms: u64) {
+        let until = self.retry_at.entry(node).or_default();
+        if *until <= now_ms {
+            *until = now_ms + RETRY_MS;
+        }
+    }
+
     /// Records the end or failure of a stream. Returns a warning if the user has to know about it.
     pub(super) fn stream_ended(
         &mut self,
@@ -240,7 +267,7 @@ impl LogStreamPlan {
             }
         }
         // A stream can end before its tasks: the daemon may restart, or the new state of a task may arrive later.
-        self.retry_at.insert(open.node, now_ms + RETRY_MS);
+        self.pause(open.node, now_ms);
         let reason = result.err()?;
         (missing.is_empty() || self.warned.insert(open.node))
             .then(|| self.warning(open.node, &missing, reason.message()))
@@ -530,6 +557,26 @@ mod tests {
             plan.stream_ended(3, Err(Status::unavailable("broke")), 5000)
                 .is_some()
         );
+    }
+
+    #[test]
+    fn a_task_that_its_node_restarts_gets_a_new_stream_while_the_shared_one_goes_on() {
+        let mut plan = plan(true);
+        plan.next_actions(0);
+        assert!(plan.accept_line(0, &line(11, 5)));
+        assert_eq!(plan.log_ended(0, TaskId(11), "", 10), None);
+        assert_eq!(plan.stream_ended(1, Ok(()), 10), None);
+        plan.pause(NodeId(1), 900);
+        assert_eq!(
+            opened_and_warnings(&plan.next_actions(1010)).0,
+            [(2, 1, 1), (3, 2, 1)]
+        );
+        assert!(!plan.accept_line(2, &line(11, 5)) && plan.accept_line(2, &line(11, 6)));
+
+        plan.update_task(TaskId(12), task(12, true));
+        let warning = plan.log_ended(0, TaskId(12), "lines may be missing", 20);
+        assert_eq!(warning, Some(Action::Warn("web.12: lines may be missing".into())));
+        assert_eq!(plan.next_actions(99_999), [], "an ended task is read once");
     }
 
     #[test]
