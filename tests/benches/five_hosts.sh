@@ -71,7 +71,7 @@ run_client() {
 # Reports the time of an update, and the requests of the clients. The new servers have the measure's name as their release:
 # MEASURE COMMAND...
 timed_update() {
-    local host began ended clients=()
+    local host began ended status=0 clients=()
     # The files of earlier steps must not go to the disk within this one.
     sync -f "$work"
     rm -f "$work/stop"
@@ -83,8 +83,8 @@ timed_update() {
     began=$(now_us)
     "${@:2}" >>"$work/log-command" 2>&1
     ended=$(now_us)
-    all_run "$1" || { echo "the command of $system has returned, but not $TASKS new servers run" >&2; return 1; }
-    all_answer "$1" || await all_answer "$1"
+    all_run "$1" || { echo "the command of $system has returned, but not $TASKS new servers run" >&2; status=1; }
+    all_answer "$1" || await all_answer "$1" || status=1
     : >"$work/stop"
     wait "${clients[@]}"
     report_time "$1" "$began" "$ended"
@@ -92,6 +92,7 @@ timed_update() {
     report "$1_requests" "$(cat "$work"/answers-* | wc -l)"
     awk '$0 != "0 200" { n[$0]++ } END { for (kind in n) print n[kind], "failed with exit code of curl and status", kind }' "$work"/answers-* >&2
     echo $((ended - began)) >"$work/took-$1"
+    return "$status"
 }
 
 # Prints a formula of awk.

@@ -38,6 +38,7 @@ def images_and_containers(bench: Bench) -> None:
         context = Path(bench.word())
         write_folder(bench, context / "files")
         shutil.copytree("image/bin", context / "bin", symlinks=True)
+        (context / "bin" / bench.word()).touch()
         (context / "Dockerfile").write_text("FROM scratch\nCOPY bin /bin\nCOPY files /files\nRUN cat /bin/busybox >/copy\n")
         # A builder must read a file again if it was less than 2 s old, because its time might hide a change.
         time.sleep(3)

@@ -152,6 +152,11 @@ def shapes(bench: Bench) -> None:
         require(bench.prepare("network ls").count(f"{stack.name}_") == bench.size + 1, "all networks")
         with bench.timed("stack rm, a network for each service", way, plain):
             remove(bench, way, stack)
+        until(partial(lacks_networks, bench, stack), "the removal of all networks")
+
+
+def lacks_networks(bench: Bench, stack: Stack) -> bool:
+    return f"{stack.name}_" not in bench.prepare("network ls")
 
 
 def default_watch(bench: Bench, floor: str) -> None:
