@@ -153,23 +153,17 @@ pub(super) fn rounds(choice: &mut Choice) {
     let Some(step) = round(group, &mine) else { return };
     let to_standby = moves.filter(|handover| mine[0].volume().upkeep.standbys.contains(&handover.target));
     let is_awaited = to_standby.is_some_and(|handover| !is_fresh(group, &mine, handover.number));
-    let is_frequent =
-        (helps_move || to_standby.is_some()) && mine.iter().all(|member| member.local.copy.is_snapshot);
-    let interval = if is_frequent {
-        group.interval().min(MOVE_INTERVAL)
-    } else {
-        group.interval()
-    };
+    let interval =
+        if (helps_move || to_standby.is_some()) && mine.iter().all(|member| member.local.copy.is_snapshot) {
+            group.interval().min(MOVE_INTERVAL)
+        } else {
+            group.interval()
+        };
     let due = common_time(&mine, GroupMember::round_time).map(|at| match group.memory.round {
         // After a long round, the standbys need time to begin their pulls.
         Some(last) => (at + interval).clamp(last.ended_at + interval / 2, last.ended_at + interval),
         None => at + interval,
     });
-    // A round would pause the tasks while they stop, and take the disk from their last writes. So only a long stop gets one.
-    let stopped_at = moves
-        .and_then(|handover| handover.stopped_at)
-        .filter(|_| is_frequent);
-    let due = due.map(|due| stopped_at.map_or(due, |at| due.max(at + interval)));
     let is_last = group.memory.last_round_from > common_time(&mine, GroupMember::round_time);
     if is_awaited || is_last || due.is_none_or(|due| choice.is_due(due)) {
         choice.want(step);

@@ -11,11 +11,7 @@ use super::step::{ForgoneMirrors, PullSource, ROUND, StepFailure, StepSuccess, V
 
 /// A pass of at most this size leaves so little for the stop that another pass gains nothing.
 const SMALL_PASS: Bytes = Bytes(4 << 20);
-/// After a pull of a moment that is at most so old, the tasks stop before the next round of the move is due.
-const SHORT_LAG: Duration = Duration::from_secs(3);
-/// After a longer lag, a standby waits so long for a further moment. Only a home with snapshots has one so soon.
-const CATCH_UP_PATIENCE: Duration = Duration::from_secs(5);
-/// Maximum number of live passes for one handover, and of the moments with which a standby catches up.
+/// Maximum number of live passes for one handover.
 pub(super) const PASSES_MAX: u32 = 8;
 /// Maximum number of works with results: all orders and a handover, and as many that have ended.
 pub(super) const RESULTS_MAX: usize = 2 * (ORDERS_MAX + 1);
@@ -89,23 +85,6 @@ pub(super) struct Transfer {
     /// Whether the live passes have stopped shrinking.
     pub(super) has_settled: bool,
     pub(super) has_sealed: bool,
-    /// The pulls of a standby that have brought a moment.
-    moments: u32,
-    /// The age of the last of these moments when its pull ended.
-    last_lag: Duration,
-    /// A standby that is still catching up waits until this time for a further moment.
-    pub(super) catches_up_until: Option<Timestamp>,
-}
-
-impl Transfer {
-    /// The changes during a long pull would be left for the stop, so another pull follows as long as the lag shrinks.
-    fn note_moment(&mut self, at: Timestamp, now: Timestamp) {
-        let lag = now.since(at);
-        let has_shrunk = self.moments == 0 || lag < self.last_lag / 4 * 3;
-        (self.moments, self.last_lag) = (self.moments.saturating_add(1), lag);
-        let goes_on = has_shrunk && lag > SHORT_LAG && self.moments < PASSES_MAX;
-        self.catches_up_until = goes_on.then(|| now + CATCH_UP_PATIENCE);
-    }
 }
 
 /// What a step is about. Failures with another subject do not delay it.
@@ -200,12 +179,7 @@ impl UpkeepMemory {
                 })
             }
             Pull(request) => match request.source {
-                PullSource::Mirror(_) => {
-                    (self.checked_for, self.is_proof_paused) = (None, false);
-                    if let Some(at) = pulled {
-                        self.transfer.note_moment(at, now);
-                    }
-                }
+                PullSource::Mirror(_) => (self.checked_for, self.is_proof_paused) = (None, false),
                 PullSource::Live(number) => {
                     let transfer = self.receive(number, bytes);
                     let has_shrunk = transfer.passes == 0 || bytes.0 < transfer.last_pass.0 / 4 * 3;

@@ -138,13 +138,10 @@ fn preparation(
         return Preparation::Step(VolumeStep::TakeStock { volumes, number }, ATTEMPTS);
     }
     let limit = transfer.stock_taken_at.unwrap_or(handover.began_at) + ROUND_PATIENCE;
-    match (standby_time(group, members), transfer.catches_up_until) {
-        (Some(at), _) if at < handover.began_at && now < limit => Preparation::Moment(limit),
-        (Some(_), Some(until)) if now < until => Preparation::Moment(until),
-        (None, _) if !transfer.has_settled => {
-            Preparation::Step(pull(members, PullSource::Live(number)), ATTEMPTS)
-        }
-        (Some(_) | None, _) => Preparation::Done,
+    match standby_time(group, members) {
+        Some(at) if at < handover.began_at && now < limit => Preparation::Moment(limit),
+        None if !transfer.has_settled => Preparation::Step(pull(members, PullSource::Live(number)), ATTEMPTS),
+        Some(_) | None => Preparation::Done,
     }
 }
 
@@ -152,23 +149,6 @@ fn own_handover<'a>(group: &VolumeGroup<'a>) -> Option<(&'a Handover, Vec<GroupM
     group
         .handover()
         .filter(|(handover, _)| handover.target == group.me)
-}
-
-/// The time for which a move still waits for a new moment on this standby.
-fn moment_patience(group: &VolumeGroup, now: Timestamp) -> Option<Duration> {
-    let (handover, members) = own_handover(group)?;
-    match preparation(group, handover, &members, now) {
-        Preparation::Moment(limit) if handover.phase == HandoverPhase::Copying => Some(limit.since(now)),
-        Preparation::Moment(_) | Preparation::Step(..) | Preparation::Done => None,
-    }
-}
-
-impl VolumeGroup<'_> {
-    /// The time after which a pull of the mirrors stops waiting for an offer, because a check or a move should go on; `None`: it waits
-    /// as usual.
-    pub fn pull_patience(&self, now: Timestamp) -> Option<Duration> {
-        self.check_patience(now).or_else(|| moment_patience(self, now))
-    }
 }
 
 /// The number of the handover for which the tasks may stop; 0: none.

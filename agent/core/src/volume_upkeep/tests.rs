@@ -188,7 +188,7 @@ impl Node {
             phase,
             restore,
             began_at: Timestamp(WORK),
-            stopped_at: (phase != Copying).then_some(self.now),
+            stopped_at: None,
         };
         self.duty(|v| v.upkeep.handover = Some(handover.clone()))
     }
@@ -433,7 +433,6 @@ fn the_copies_of_a_group_stay_at_one_moment() {
 #[rustfmt::skip]
 fn a_home_renews_its_mirrors_when_they_are_due_and_free() {
     let kept = || home().standby(PEER);
-    let frequent = || kept().copy(2, 95).disk(|l| l.copy.is_snapshot = true).moves(PEER, Copying).does(0).later(4);
     check([
         ("the first round", kept(), "Round { volumes: [a, b], max_pause: 2s"),
         ("not due", kept().copy(2, 95), "Wait(Some(115000ms))"),
@@ -446,9 +445,7 @@ fn a_home_renews_its_mirrors_when_they_are_due_and_free() {
         ("a pause that was too long", kept().fails(false).later(2).fails(false), "Wait(Some(106000ms))"),
         ("a move to a standby", kept().copy(2, 95).moves(PEER, Copying), "Round"),
         ("it needs one round", kept().copy(2, 95).moves(PEER, Copying).does(0).later(4), "Wait(Some(115000"),
-        ("snapshots are cheap enough for more", frequent(), "Round"),
-        ("but none slows down the stop", frequent().moves(PEER, Stopping), "Wait(Some(108000"),
-        ("unless that is long", frequent().moves(PEER, Stopping).later(4), "Round"),
+        ("snapshots are cheap enough for more", kept().copy(2, 95).disk(|l| l.copy.is_snapshot = true).moves(PEER, Copying).does(0).later(4), "Round"),
         ("a move from btrfs without a standby", home().disk(|l| l.has_room_for_snapshot = true).moves(PEER, Copying), "Round"),
         ("a move from another disk", home().moves(PEER, Copying), REST),
         ("once", kept().copy(2, 95).moves(PEER, Copying).does(0), "Wait(Some("),
@@ -485,15 +482,6 @@ fn a_target_is_prepared_when_more_copying_gains_nothing() {
     let shrinking = |passes| (0..passes).fold(target(), |node, pass| node.does(1 << (20 - pass)));
     let unread = |seconds| standby().copy(2, seconds).moves(ME, Copying);
     let near = |seconds| unread(seconds).does(0);
-    let pull = |node: Node, lag: &u64| {
-        let pulled = Some(node.now);
-        node.later(*lag).ends(Ok(StepSuccess {
-            pulled,
-            ..StepSuccess::default()
-        }))
-    };
-    let lagging = |lags: &[u64]| lags.iter().fold(near(95), pull);
-    let halving = Vec::from_iter((0..PASSES_MAX).map(|pass| 4096 >> pass));
     let restore = || node(PEER).handover(WorkKind::Restore, ME, Copying);
     let stray = |home| restore().duty(|v| v.home = Some(home)).place(DataFolder::Stray);
     #[rustfmt::skip]
@@ -513,12 +501,6 @@ fn a_target_is_prepared_when_more_copying_gains_nothing() {
         ("a standby stays whole", near(80), "Mirror(Some(80000ms))", false),
         ("and has a new moment", near(95), "Mirror", true),
         ("or has waited long enough", near(80).later(30), "Mirror", true),
-        ("a pull of an old moment is followed by another", lagging(&[9]), "Mirror", false),
-        ("if that comes soon", lagging(&[9]).later(5), "Mirror", true),
-        ("and by more while the lag shrinks", lagging(&halving[1..]), "Mirror", false),
-        ("up to a limit", lagging(&halving), "Mirror", true),
-        ("a short lag", lagging(&[9, 3]), "Mirror", true),
-        ("a lag that stays", lagging(&[9, 8]), "Mirror", true),
         ("stray files", target().does(1).place(DataFolder::Stray), "Conclude…volume rm a", false),
         ("the last pass", node(PEER).moves(ME, Finishing), "Sealed(90000)", false),
         ("once", near(95).moves(ME, Finishing).does(1), REST, true),
@@ -533,11 +515,6 @@ fn a_target_is_prepared_when_more_copying_gains_nothing() {
         assert_eq!(node.report("b").prepared_for == WORK, is_prepared, "{name}");
         check([(name, node, pattern)]);
     }
-    let patience = |node: Node| node.group().pull_patience(node.now).map(|time| time.as_secs());
-    assert_eq!(
-        [lagging(&[9]).later(1), lagging(&[3])].map(patience),
-        [Some(4), None]
-    );
     let node = target().does(100).does(80);
     assert_eq!(
         ["a", "b"].map(|name| node.report(name).received.0 >> 20),

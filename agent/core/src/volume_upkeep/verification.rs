@@ -89,7 +89,7 @@ impl VolumeGroup<'_> {
 
     /// The time after which a pull of the mirrors stops waiting for an offer, because a check should go on; `None`: it waits as usual.
     /// When a round is due, the pull waits, so that a slow home holds up the check and not the copy.
-    pub(super) fn check_patience(&self, now: Timestamp) -> Option<Duration> {
+    pub fn pull_patience(&self, now: Timestamp) -> Option<Duration> {
         let is_recent =
             |member: &GroupMember| member.copy_time().is_some_and(|at| now < at + self.interval());
         let is_checking = wanted(&mut Choice::new(self, now)).is_some();
