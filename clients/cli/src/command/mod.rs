@@ -23,6 +23,7 @@ mod file_versions;
 mod given;
 mod help_headings;
 pub(crate) mod image;
+mod image_words;
 pub(crate) mod inspect;
 mod issuer;
 pub(crate) mod job;

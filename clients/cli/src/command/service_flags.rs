@@ -16,6 +16,7 @@ use crate::client::Fail;
 use crate::command::check_flags::CheckArgs;
 use crate::command::container_options::{OptionFlags, ShareFlags};
 use crate::command::given::set;
+use crate::command::image_words::ImageWords;
 use crate::command::job::JobArgs;
 use crate::command::network::pairs;
 use crate::command::service_access::AccessArgs;
@@ -357,11 +358,8 @@ pub(crate) struct CreateArgs {
     depends_on: Vec<String>,
     #[command(flatten)]
     pub(super) spec: SpecArgs,
-    /// Image to run, as [REGISTRY/]NAME[:TAG] or [REGISTRY/]NAME@DIGEST
-    image: String,
-    /// Command to run, or arguments for the entrypoint of the image [default: those of the image]
-    #[arg(trailing_var_arg = true, allow_hyphen_values = true, value_name = "ARG")]
-    args: Vec<String>,
+    #[command(flatten)]
+    program: ImageWords,
 }
 
 /// Parses the size of the swap space; -1 means unlimited.
@@ -530,8 +528,8 @@ pub(super) fn from_create(args: &CreateArgs) -> Result<ServiceSpec, Fail> {
         s.task.restart.condition = RestartCondition::OnFailure;
     }
     let c = &mut s.task.container;
-    c.image.clone_from(&args.image);
-    c.args.clone_from(&args.args);
+    args.program.image().clone_into(&mut c.image);
+    args.program.args().clone_into(&mut c.args);
     c.env = Caller::this().env(&args.env_file, &args.env)?;
     c.labels = pairs(&args.container_label);
     c.mounts = parse_all(&args.mount, grammar::parse_mount)?;

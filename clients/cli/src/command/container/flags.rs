@@ -18,6 +18,7 @@ pub(super) use self::network::is_default;
 use crate::caller::Caller;
 use crate::client::Fail;
 use crate::command::container_options::OptionFlags;
+use crate::command::image_words::ImageWords;
 use crate::command::network::pairs;
 
 /// A stream of the main process.
@@ -89,11 +90,8 @@ pub(super) struct ContainerFlags {
     log_opt: Vec<String>,
     #[command(flatten)]
     unsupported: unsupported::UnsupportedFlags,
-    /// Use this image, as [REGISTRY/]NAME[:TAG] or [REGISTRY/]NAME@DIGEST
-    image: String,
-    /// Run this command, or pass these arguments to the entrypoint of the image [default: those of the image]
-    #[arg(trailing_var_arg = true, allow_hyphen_values = true, value_name = "ARG")]
-    args: Vec<String>,
+    #[command(flatten)]
+    program: ImageWords,
 }
 
 /// The parts of a configuration while the options are applied.
@@ -111,8 +109,8 @@ impl ContainerFlags {
     pub(super) fn config(&self, detached: bool, caller: &Caller<'_>) -> Result<ContainerConfig, Fail> {
         self.unsupported.refuse()?;
         let mut draft = Draft::default();
-        draft.task.container.image.clone_from(&self.image);
-        self.process.apply(&self.args, &mut draft, caller)?;
+        self.program.image().clone_into(&mut draft.task.container.image);
+        self.process.apply(self.program.args(), &mut draft, caller)?;
         self.network.apply(&mut draft)?;
         self.mounts.apply(&mut draft, caller)?;
         self.limits.apply(&mut draft)?;
