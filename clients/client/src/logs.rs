@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use model::merge::{Merge, MergeTimeouts, Next};
 use model::object::{Key, Node, Object, SlotKey, Task};
 use model::task_state::TaskState;
-use model::{NodeId, ServiceId, TaskId};
+use model::{Level, NodeId, ServiceId, TaskId};
 use proto::control::{WatchEvent, WatchRequest};
 use proto::host::{LogEntry, LogsRequest};
 use proto::shared_specs::SharedSpecs;
@@ -134,9 +134,21 @@ impl<E: CallError> Follower<E> {
                 || (Kind::Service, subject.service.to_string()),
                 |task| (Kind::Task, task.to_string()),
             );
+            let name = request.companion.as_str();
             let chosen = match client.get(kind, &id).await? {
-                Object::Task(task) => task.spec.chosen_companion(&request.companion),
-                Object::Service(service) => service.spec.task.chosen_companion(&request.companion),
+                Object::Task(task) => task.spec.chosen_companion(name),
+                Object::Service(service) => {
+                    // A rollback may have removed the container whose log tells why.
+                    let tasks = client.tasks(&[format!("service={id}")]).await?;
+                    let earlier = tasks
+                        .iter()
+                        .find_map(|task| task.spec.chosen_companion(name).ok());
+                    service
+                        .spec
+                        .task
+                        .chosen_companion(name)
+                        .or_else(|refusal| earlier.ok_or(refusal))
+                }
                 _ => return Err(Status::internal("the daemon answered another kind of object").into()),
             };
             request.companion = String::from(chosen.map_err(Status::invalid_argument)?);
@@ -373,6 +385,7 @@ impl<E: CallError> Follower<E> {
             Object::Node(node) => {
                 let view = NodeView {
                     hostname: node.description.hostname.clone(),
+                    keeps_one_service: node.description.level <= Level::new(8),
                     away: node.status.is_away().then_some(node.status.state),
                 };
                 self.plan.update_node(node.id, view);

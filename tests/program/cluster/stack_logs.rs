@@ -61,7 +61,13 @@ pub(crate) fn services_stay_apart(bed: &Bed) -> Outcome {
     bed.ok(1, "service rm shop_a shop_c")?;
     bed.ok(1, "service update -q --force shop_b")?;
     equal("the new line", shown.next().transpose()?, Some("b3".to_owned()))?;
-    bed.ok(1, "service rm shop_b")?;
+    let later = "--name shop_d --label com.docker.stack.namespace=shop --update-monitor 0s web:v1";
+    bed.ok(
+        1,
+        &format!("service create -q {later} sh -c 'echo d; exec sleep 1d'"),
+    )?;
+    equal("a later service", shown.next().transpose()?, Some("d".to_owned()))?;
+    bed.ok(1, "service rm shop_b shop_d")?;
     until("the command ends with the last service", PATIENCE, || {
         Ok(is(follower.try_wait()?.map(|end| end.code()), Some(Some(0))))
     })?;

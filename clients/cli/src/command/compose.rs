@@ -341,7 +341,7 @@ pub(crate) async fn run(client: &Client, mut args: ComposeArgs) -> Result<u8, Fa
             down::run(client, project, &stop.services, options).await
         }
         C::Ps(args) => list::ps(client, &deployed.await?, args).await,
-        C::Logs(args) => containers::logs(client, &deployed.await?, args).await,
+        C::Logs(args) => containers::logs(client, deployed.await?, &args).await,
         C::Exec(args) => containers::exec(client, &deployed.await?, &project, args).await,
         C::Run(args) => run::run(client, project, *args).await,
         C::Start(args) => lifecycle::start(client, &deployed.await?, &project, args).await,

@@ -1,12 +1,14 @@
 //! `logs`, `service logs` and `stack logs`: the logs of containers and tasks on any node.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::pin::pin;
+use std::time::Duration;
 
 use client::logs::{Follower, LogItem, SORTED, Subject, kept_of};
 use client::time;
 use client::whole_lines::WholeLines;
 use futures::stream::FuturesUnordered;
-use futures::{FutureExt, StreamExt};
+use futures::{FutureExt, Stream, StreamExt, stream};
 use model::merge::{Merge, MergeTimeouts, Next};
 use model::spec::TaskSpec;
 use proto::host::{LogEntry, LogsRequest};
@@ -19,6 +21,8 @@ use crate::render;
 
 const _: () = assert!(client::whole_lines::PIECE == log_pattern::LOG_LINE_MAX);
 
+/// Time between two looks for the services and containers that a deploy adds to a followed log.
+const FIND_EVERY: Duration = Duration::from_secs(1);
 /// The merge of several logs needs no limits, because each follower limits the wait for its nodes.
 const UNLIMITED: MergeTimeouts = MergeTimeouts {
     first_ms: u64::MAX,
@@ -64,7 +68,7 @@ pub(crate) struct ServiceLogsArgs {
 
 #[derive(clap::Args)]
 #[command(
-    after_help = "The lines of all services are sorted by time. --follow does not show services that a later deploy adds."
+    after_help = "The lines of all services are sorted by time. --follow also shows the services that a later deploy adds."
 )]
 #[command(mut_arg("details", |details| details.hide(true)))]
 #[command(mut_arg("container_name", |name| name.help("Show only the containers with this name [default: all]")))]
@@ -272,9 +276,12 @@ pub(crate) async fn service_logs(client: &Client, args: ServiceLogsArgs) -> Resu
             ));
         }
     }
-    let mut shown = ShownLogs::new(prefixes);
-    shown.add(subject, &container);
-    of_services(client, shown, &args.which).await
+    let find = async || {
+        let mut shown = ShownLogs::new(prefixes.clone());
+        shown.add(subject, &container);
+        Ok(shown)
+    };
+    of_services(client, find, &args.which).await
 }
 
 /// The containers of a task whose logs are shown. An empty name means the first.
@@ -289,6 +296,10 @@ pub(super) fn logged_containers<'a>(spec: &'a TaskSpec, chosen: Option<&str>) ->
 
 /// Runs `stack logs`, which shows all containers of the services with the label of a stack. It reads no files.
 pub(crate) async fn stack_logs(client: &Client, args: StackLogsArgs) -> Result<u8, Fail> {
+    of_services(client, async || of_stack(client, &args).await, &args.which).await
+}
+
+async fn of_stack(client: &Client, args: &StackLogsArgs) -> Result<ShownLogs, Fail> {
     let (stack, chosen) = (&args.stack, args.which.choice.container_name.as_deref());
     let services = client::stack::services_on_manager(client, stack).await?;
     if services.is_empty() {
@@ -314,7 +325,7 @@ pub(crate) async fn stack_logs(client: &Client, args: StackLogsArgs) -> Result<u
             "stack {stack} has no container {name}: leave out --container to see the logs of all"
         )));
     }
-    of_services(client, shown, &args.which).await
+    Ok(shown)
 }
 
 /// The logs that a command shows. Those of containers with the same name are read together.
@@ -347,6 +358,16 @@ impl ShownLogs {
     pub(super) fn is_empty(&self) -> bool {
         self.by_container.is_empty()
     }
+
+    /// The logs that `known` lacks. It has them afterwards.
+    fn beyond(self, known: &mut BTreeSet<(Subject, String)>) -> Vec<ShownLog> {
+        let mut logs = Vec::from_iter(self.by_container.into_values());
+        logs.retain_mut(|log| {
+            (log.subjects).retain(|subject| known.insert((*subject, log.container.clone())));
+            !log.subjects.is_empty()
+        });
+        logs
+    }
 }
 
 /// The log of one container in each task of some subjects.
@@ -364,6 +385,15 @@ impl ShownLog {
             companion: self.container.clone(),
             ..which.request()
         }
+    }
+
+    async fn open(&self, client: &Client, request: LogsRequest) -> Result<Box<Follower<Fail>>, Fail> {
+        let mut follower =
+            Follower::open(&client.on_one_connection(), &self.subjects, request, SORTED).await?;
+        if self.prefixes.is_compose {
+            follower.hide_removed_replicas();
+        }
+        Ok(Box::new(follower))
     }
 
     /// Whether the subjects are single tasks.
@@ -405,11 +435,25 @@ impl ShownLog {
     }
 }
 
-/// Shows the logs of several services or tasks. All lines are sorted by time.
-pub(super) async fn of_services(client: &Client, logs: ShownLogs, which: &Which) -> Result<u8, Fail> {
-    let mut logs = Vec::from_iter(logs.by_container.into_values());
+/// Shows the logs that `find` names, sorted by time. While they are followed, it is asked again for those that a deploy adds.
+pub(super) async fn of_services(
+    client: &Client,
+    mut find: impl AsyncFnMut() -> Result<ShownLogs, Fail>,
+    which: &Which,
+) -> Result<u8, Fail> {
+    let mut known = BTreeSet::new();
+    let mut logs = find().await?.beyond(&mut known);
+    let added = stream::unfold((find, known), async |(mut find, mut known)| {
+        if !which.follow {
+            return None;
+        }
+        tokio::time::sleep(FIND_EVERY).await;
+        // The followers report a daemon that does not answer, and end with their services.
+        let added = find().await.map(|all| all.beyond(&mut known));
+        Some((stream::iter(added.unwrap_or_default()), (find, known)))
+    });
     let mut warnings = BTreeSet::new();
-    show(client, &mut logs, which, &mut warnings).await?;
+    show(client, &mut logs, added.flatten(), which, &mut warnings).await?;
     // A warning is an error only for a single task, because its log is then missing completely.
     Ok(u8::from(
         !warnings.is_empty() && logs.iter().any(ShownLog::is_of_tasks),
@@ -419,7 +463,8 @@ pub(super) async fn of_services(client: &Client, logs: ShownLogs, which: &Which)
 /// Shows logs until they end, or until the reader closes the output.
 async fn show(
     client: &Client,
-    logs: &mut [ShownLog],
+    logs: &mut Vec<ShownLog>,
+    added: impl Stream<Item = ShownLog>,
     which: &Which,
     warnings: &mut BTreeSet<String>,
 ) -> Result<(), Fail> {
@@ -431,16 +476,12 @@ async fn show(
     let mut reading = FuturesUnordered::new();
     let mut merge = Merge::<(usize, LogEntry, Box<Follower<Fail>>)>::new(UNLIMITED);
     let mut surplus = Vec::new();
-    for log in &*logs {
-        let client = &client.on_one_connection();
-        surplus.push(log.surplus(client, which).await?);
-        let mut follower = Follower::open(client, &log.subjects, log.request(which), SORTED).await?;
-        if log.prefixes.is_compose {
-            follower.hide_removed_replicas();
-        }
-        merge.add(reading.len() as u64, 0);
-        reading.push(read(reading.len(), Box::new(follower)));
+    for (index, log) in logs.iter().enumerate() {
+        surplus.push(log.surplus(&client.on_one_connection(), which).await?);
+        merge.add(index as u64, 0);
+        reading.push(read(index, log.open(client, log.request(which)).await?));
     }
+    let mut added = pin!(added.fuse());
     let mut out = Output::new(which.timestamps);
     let mut lines = Vec::from_iter(logs.iter().map(|_| WholeLines::default()));
     loop {
@@ -460,7 +501,24 @@ async fn show(
             ready
         } else {
             out.flush();
-            reading.next().await
+            tokio::select! {
+                next = reading.next() => next,
+                Some(log) = added.next() => {
+                    // All its lines are new.
+                    let request = LogsRequest { tail: None, ..log.request(which) };
+                    match log.open(client, request).await {
+                        Ok(follower) => {
+                            merge.add(logs.len() as u64, 0);
+                            reading.push(read(logs.len(), follower));
+                            logs.push(log);
+                            lines.push(WholeLines::default());
+                            surplus.push(BTreeMap::new());
+                        }
+                        Err(error) => render::warn(&format!("the log of a new container is left out: {}", error.message)),
+                    }
+                    continue;
+                }
+            }
         };
         let Some((index, item, follower)) = next else {
             break;

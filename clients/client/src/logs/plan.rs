@@ -32,6 +32,8 @@ pub(super) struct NodeView {
     pub(super) hostname: String,
     /// The state of a node that does not answer.
     pub(super) away: Option<NodeState>,
+    /// Whether the node runs 0.8, which reads only one service in [`LogsRequest::kept_of`].
+    pub(super) keeps_one_service: bool,
 }
 
 /// An action for the caller.
@@ -321,7 +323,14 @@ impl LogStreamPlan {
                 }
             }
         }
-        self.query.kept_of.clear();
+        if std::mem::take(&mut self.query.kept_of).len() > 1
+            && let Some(old) = self.nodes.values().find(|node| node.keeps_one_service)
+        {
+            actions.push(Action::Warn(format!(
+                "node {} still runs 0.8, so the logs of tasks beyond the history may be missing: upgrade it, or use `rswarm service logs`",
+                old.hostname
+            )));
+        }
         actions
     }
 
@@ -439,6 +448,7 @@ mod tests {
     fn node(name: &str, is_away: bool) -> NodeView {
         NodeView {
             hostname: name.into(),
+            keeps_one_service: name == "old",
             away: is_away.then_some(NodeState::Disconnected),
         }
     }
@@ -696,6 +706,17 @@ mod tests {
             (vec![(3, 2, 1)], vec![])
         );
         assert!(!plan.accept_line(3, &line(29, 5)));
+    }
+
+    #[test]
+    fn a_node_that_sends_the_kept_logs_of_one_service_is_named() {
+        for (services, warnings) in [(1, 0), (2, 1)] {
+            let mut plan = plan(true);
+            plan.query.kept_of = vec!["service".into(); services];
+            plan.update_node(NodeId(3), node("old", false));
+            assert_eq!(opened_and_warnings(&plan.next_actions(0)).1.len(), warnings);
+            assert_eq!(plan.next_actions(1), []);
+        }
     }
 
     #[test]

@@ -213,7 +213,22 @@ impl ComposeLogsArgs {
     }
 }
 
-pub(super) async fn logs(client: &Client, project: &Deployed, args: ComposeLogsArgs) -> Result<u8, Fail> {
+pub(super) async fn logs(client: &Client, mut project: Deployed, args: &ComposeLogsArgs) -> Result<u8, Fail> {
+    let mut is_fresh = true;
+    let find = async || {
+        if !std::mem::take(&mut is_fresh) {
+            project.read_members(client).await?;
+        }
+        shown_logs(client, &project, args).await
+    };
+    logs::of_services(client, find, &args.which).await
+}
+
+async fn shown_logs(
+    client: &Client,
+    project: &Deployed,
+    args: &ComposeLogsArgs,
+) -> Result<logs::ShownLogs, Fail> {
     let mut prefixes = LinePrefixes {
         is_compose: true,
         raw: args.no_log_prefix,
@@ -257,7 +272,7 @@ pub(super) async fn logs(client: &Client, project: &Deployed, args: ComposeLogsA
             "these services have no container {name}: leave out --container to see the logs of all"
         )));
     }
-    logs::of_services(client, shown, &args.which).await
+    Ok(shown)
 }
 
 #[derive(clap::Args)]

@@ -106,6 +106,21 @@ async fn is_related(client: &Client, project: &LoadedProject<'_>) -> Result<bool
     Ok(known.iter().any(|volume| own.has(&volume.name, &Labels::new())))
 }
 
+/// The services of a project with their keys, sorted by name.
+fn members_among(services: Vec<Arc<Service>>, project: &str, outline: &ProjectOutline) -> Vec<Member> {
+    let declared = outline.services.iter().map(|own| own.key.as_str());
+    let by_name = BTreeMap::from_iter(declared.map(|key| (deploy::service_name(project, key), key)));
+    let (mut members, prefix) = (Vec::new(), format!("{project}_"));
+    for service in services {
+        let own = service.spec.one_off_of().unwrap_or(&service.spec.name);
+        let key = by_name.get(own).copied().or(own.strip_prefix(&prefix));
+        let key = key.unwrap_or(own).to_owned();
+        members.push(Member { key, service });
+    }
+    members.sort_by(|a, b| a.service.spec.name.cmp(&b.service.spec.name));
+    members
+}
+
 impl Deployed {
     /// Opens the project. A command that `acts` refuses a namesake.
     pub(super) async fn read(client: &Client, options: &ProjectOptions, acts: bool) -> Result<Self, Fail> {
@@ -160,16 +175,7 @@ impl Deployed {
             Err(unread) if is_whole && !unread.has_files && options.folder.is_none() => {}
             Err(unread) => outline.files = FileState::Unread(unread.error),
         }
-        let declared = outline.services.iter().map(|own| own.key.as_str());
-        let by_name = BTreeMap::from_iter(declared.map(|key| (deploy::service_name(&name, key), key)));
-        let (mut members, prefix) = (Vec::new(), format!("{name}_"));
-        for service in services {
-            let own = service.spec.one_off_of().unwrap_or(&service.spec.name);
-            let key = by_name.get(own).copied().or(own.strip_prefix(&prefix));
-            let key = key.unwrap_or(own).to_owned();
-            members.push(Member { key, service });
-        }
-        members.sort_by(|a, b| a.service.spec.name.cmp(&b.service.spec.name));
+        let members = members_among(services, &name, &outline);
         Ok(Self {
             is_named: options.name.is_some(),
             has_manifests,
@@ -180,6 +186,13 @@ impl Deployed {
             members,
             origin,
         })
+    }
+
+    /// Reads the services again, but not the files.
+    pub(super) async fn read_members(&mut self, client: &Client) -> Result<(), Fail> {
+        let services = stack::services_on_manager(client, &self.name).await?;
+        self.members = members_among(services, &self.name, &self.outline);
+        Ok(())
     }
 
     /// The files, if the planner must judge them. Those of a named stack only guard its volumes.

@@ -1,7 +1,6 @@
 //! `up --foreground`, which lives as long as its services. A unit of systemd needs that.
 
-use std::convert::Infallible;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use client::stack::{self, CommandWords, FoundProject, Machine, NoMessages, ProjectOptions, ProjectOutline};
@@ -21,6 +20,8 @@ use crate::render;
 
 /// Time between two looks at the services, and for the last lines of their logs.
 const POLL: Duration = Duration::from_secs(1);
+/// Pause before a look for the services of a deploy that is being sent.
+const SEARCH_PAUSE: Duration = Duration::from_millis(100);
 /// Number of looks in a row that must find the end. A slot is empty for a moment before a restart.
 const LOOKS_AT_END: u32 = 3;
 
@@ -82,14 +83,23 @@ async fn stay(client: &Client, options: ProjectOptions, mut args: UpOptions) -> 
             "--foreground cannot take the project from standard input: name a file",
         ));
     }
+    let logs = std::mem::take(&mut args.flags.logs);
+    check_names(&options, &logs)?;
+    let (named, is_sent) = (args.flags.services.clone(), args.deploy.is_sent.clone());
+    let mut life = Box::pin(live(client, &options, args));
+    tokio::select! {
+        code = &mut life => code,
+        () = Box::pin(show_logs(client, &options, &named, &logs, &is_sent)) => life.await,
+    }
+}
+
+/// Deploys the project, and waits for its end. A signal stops it.
+async fn live(client: &Client, options: &ProjectOptions, mut args: UpOptions) -> Result<u8, Fail> {
     let mut signals = StopSignals {
         interrupt: signal(SignalKind::interrupt())?,
         terminate: signal(SignalKind::terminate())?,
     };
-    let (began, keys) = (now_ns(), args.flags.services.clone());
-    let limit = args.flags.stop_limit();
-    let logs = std::mem::take(&mut args.flags.logs);
-    check_names(&options, &logs)?;
+    let (keys, limit) = (args.flags.services.clone(), args.flags.stop_limit());
     // The logs must not wait for the health of the containers.
     args.deploy.waiting.detach = true;
     let is_sent = args.deploy.is_sent.clone();
@@ -106,82 +116,99 @@ async fn stay(client: &Client, options: ProjectOptions, mut args: UpOptions) -> 
     if code == INTERRUPTED {
         signals.interrupt = signal(SignalKind::interrupt())?;
     }
-    let project = Deployed::read(client, &options, true).await?;
+    let project = Deployed::read(client, options, true).await?;
     let keys = project.hosts_of(&keys);
     let members = project.active(&keys, false)?;
     let services = names(&members);
-    let mut shown = if logs.attach.is_empty() {
-        keys.clone()
-    } else {
-        logs.attach.clone()
-    };
-    if shown.is_empty() && !logs.no_attach.is_empty() {
-        shown.extend(members.iter().map(|member| member.key.clone()));
-    }
-    shown.retain(|key| !logs.no_attach.contains(key));
-    let has_logs = !shown.is_empty() || logs.no_attach.is_empty();
-    let life = async {
-        if code == 0 {
-            tokio::select! {
-                () = signals.next() => {}
-                () = until_ended(client, &project.name, &services) => return Ok(0),
-            }
-        }
-        // `down` may have removed some meanwhile.
-        let present = stack::services_on_manager(client, &project.name).await?;
-        let mut left = members.clone();
-        left.retain(|member| {
-            present
-                .iter()
-                .any(|own| own.spec.name == member.service.spec.name)
-        });
-        // systemd sends its signal right after `ExecStop`, when Compose has already ended with 0.
-        let is_over = present
-            .iter()
-            .all(|own| own.is_stopped || !services.contains(&own.spec.name));
-        if code == 0 && is_over {
-            return Ok(0);
-        }
-        if left.is_empty() {
-            return Ok(INTERRUPTED);
-        }
-        render::progress("Stopping the services. A second signal kills them");
+    if code == 0 {
         tokio::select! {
-            stopped = stop_members(client, &left, limit) => stopped?,
-            () = signals.next() => warn(&stack::kill(client, &names(&left)).await?),
+            () = signals.next() => {}
+            () = until_ended(client, &project.name, &services) => return Ok(0),
         }
-        tokio::time::sleep(POLL).await;
-        Ok::<_, Fail>(INTERRUPTED)
-    };
-    tokio::select! {
-        code = life => code,
-        never = show_logs(client, &project, &shown, &logs, began), if has_logs => match never {},
     }
+    // `down` may have removed some meanwhile.
+    let present = stack::services_on_manager(client, &project.name).await?;
+    let mut left = members.clone();
+    left.retain(|member| {
+        present
+            .iter()
+            .any(|own| own.spec.name == member.service.spec.name)
+    });
+    // systemd sends its signal right after `ExecStop`, when Compose has already ended with 0.
+    let is_over = present
+        .iter()
+        .all(|own| own.is_stopped || !services.contains(&own.spec.name));
+    if code == 0 && is_over {
+        return Ok(0);
+    }
+    if left.is_empty() {
+        return Ok(INTERRUPTED);
+    }
+    render::progress("Stopping the services. A second signal kills them");
+    tokio::select! {
+        stopped = stop_members(client, &left, limit) => stopped?,
+        () = signals.next() => warn(&stack::kill(client, &names(&left)).await?),
+    }
+    tokio::time::sleep(POLL).await;
+    Ok(INTERRUPTED)
 }
 
-/// Follows the logs, also across restarts of the daemon.
+/// The keys whose logs are shown, or none for all. `None`: the flags leave no service.
+fn attached(project: &Deployed, named: &[String], flags: &UpLogFlags) -> Option<Vec<String>> {
+    let mut shown = flags.attach.clone();
+    if shown.is_empty() {
+        shown.extend(named.iter().map(|name| project.resolve(name, &mut None)));
+    }
+    if shown.is_empty() && !flags.no_attach.is_empty() {
+        shown.extend(project.keys.iter().map(|name| project.resolve(name, &mut None)));
+    }
+    shown.retain(|key| !flags.no_attach.contains(key));
+    (!shown.is_empty() || flags.no_attach.is_empty()).then_some(shown)
+}
+
+/// Follows the logs as soon as the deploy is sent, also across restarts of the daemon. Returns if the flags leave no service.
 async fn show_logs(
     client: &Client,
-    project: &Deployed,
-    keys: &[String],
+    options: &ProjectOptions,
+    named: &[String],
     flags: &UpLogFlags,
-    mut since_ns: u64,
-) -> Infallible {
-    let mut told = String::new();
-    while let Err(error) =
-        containers::logs(client, project, ComposeLogsArgs::following(keys, flags, since_ns)).await
-    {
-        since_ns = now_ns();
-        if told != error.message {
-            render::warn(&format!(
-                "some lines may show only in `rswarm compose logs`: {}",
-                error.message
-            ));
-            told = error.message;
+    is_sent: &AtomicBool,
+) {
+    let (mut since_ns, mut told) = (now_ns(), String::new());
+    while !is_sent.load(Ordering::Relaxed) {
+        tokio::time::sleep(SEARCH_PAUSE).await;
+    }
+    loop {
+        tokio::time::sleep(SEARCH_PAUSE).await;
+        // The deploy reports files that cannot be read, and a daemon that does not answer.
+        let Ok(project) =
+            Deployed::open(client, options, false, options.stack_as_a_whole(), &NoMessages).await
+        else {
+            tokio::time::sleep(POLL).await;
+            continue;
+        };
+        let Some(keys) = attached(&project, named, flags) else {
+            return;
+        };
+        // This ends at once while none of the services exists.
+        if let Err(error) = containers::logs(
+            client,
+            project,
+            &ComposeLogsArgs::following(&keys, flags, since_ns),
+        )
+        .await
+        {
+            since_ns = now_ns();
+            if told != error.message {
+                render::warn(&format!(
+                    "some lines may show only in `rswarm compose logs`: {}",
+                    error.message
+                ));
+                told = error.message;
+            }
         }
         tokio::time::sleep(POLL).await;
     }
-    std::future::pending().await
 }
 
 /// Waits until these services are stopped, removed or done. Silent managers prove no end, and systemd would stop the project after it.
