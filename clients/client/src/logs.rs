@@ -476,6 +476,9 @@ async fn read(
             Event::LogEnded(stream, task, entry.failure)
         } else if entry.searching {
             Event::Searching(stream)
+        } else if let Some((task, _)) = TaskId::of_runtime_id(&entry.absent) {
+            // The node may still create this container.
+            Event::LogEnded(stream, task, String::new())
         } else if !entry.absent.is_empty() {
             continue;
         } else {

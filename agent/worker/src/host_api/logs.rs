@@ -8,7 +8,7 @@ use futures::FutureExt;
 use futures::future::{self, BoxFuture};
 use model::merge::{Merge, MergeTimeouts, Next};
 use proto::host as w;
-use runtime::{ContainerInfo, LogLines, LogPattern, LogQuery, LogStream, read_linked_log};
+use runtime::{ContainerInfo, ContainerState, LogLines, LogPattern, LogQuery, LogStream, read_linked_log};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Response, Status};
@@ -32,7 +32,7 @@ const PROGRESS_EVERY: Duration = Duration::from_millis(40);
 /// Interval at which a follower looks whether an ended container has started again.
 const RESTART_POLL: Duration = Duration::from_millis(500);
 
-/// Maximum number of logs of containers that a request opens at once. Its further logs wait for a place.
+/// Number of logs of containers that a request opens at once. Its further logs wait for a place.
 const OPENED_AT_ONCE: usize = 512;
 /// Longest such wait. The merge needs the first line of every log, so too many long logs would wait for each other for ever.
 const PLACE_WAIT: Duration = Duration::from_secs(10);
@@ -240,7 +240,11 @@ pub(super) fn start(host: &HostService, r: &w::LogsRequest) -> Result<Response<E
         [only] if !r.lenient => Runs::of(host, &only.id, pattern.is_some())?,
         _ => None,
     };
-    let further = found.split_off(found.len().min(OPENED_AT_ONCE));
+    // A followed log keeps its place while its container runs, so it cannot take turns.
+    let keeps_place = |info: &ContainerInfo| r.follow && matches!(info.state, ContainerState::Running { .. });
+    found.sort_by_key(|info| !keeps_place(info));
+    let first = found.partition_point(keeps_place).max(OPENED_AT_ONCE);
+    let further = found.split_off(found.len().min(first));
     let mut places = admit(&host.readers, found.len(), READERS)?;
     let mut kept_places = admit(&host.kept_readers, kept.len(), "logs of ended tasks being read")?;
     let query = LogQuery {

@@ -514,7 +514,9 @@ async fn show(
                             lines.push(WholeLines::default());
                             surplus.push(BTreeMap::new());
                         }
-                        Err(error) => render::warn(&format!("the log of a new container is left out: {}", error.message)),
+                        // Its service is gone again.
+                        Err(error) if error.code == Some(tonic::Code::NotFound) => {}
+                        Err(error) => return Err(error),
                     }
                     continue;
                 }

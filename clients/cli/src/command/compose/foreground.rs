@@ -166,7 +166,7 @@ fn attached(project: &Deployed, named: &[String], flags: &UpLogFlags) -> Option<
     (!shown.is_empty() || flags.no_attach.is_empty()).then_some(shown)
 }
 
-/// Follows the logs as soon as the deploy is sent, also across restarts of the daemon. Returns if the flags leave no service.
+/// Follows the logs as soon as the deploy is sent, also across restarts of the daemon. Returns when no further line can be shown.
 async fn show_logs(
     client: &Client,
     options: &ProjectOptions,
@@ -190,14 +190,13 @@ async fn show_logs(
         let Some(keys) = attached(&project, named, flags) else {
             return;
         };
-        // This ends at once while none of the services exists.
-        if let Err(error) = containers::logs(
-            client,
-            project,
-            &ComposeLogsArgs::following(&keys, flags, since_ns),
-        )
-        .await
-        {
+        let hosts = Vec::from_iter(keys.iter().map(|name| project.resolve(name, &mut None)));
+        if !project.choose(&hosts, false).is_ok_and(|found| found.is_empty()) {
+            let args = ComposeLogsArgs::following(&keys, flags, since_ns);
+            // The services are gone, or the output is closed.
+            let Err(error) = containers::logs(client, project, &args).await else {
+                return;
+            };
             since_ns = now_ns();
             if told != error.message {
                 render::warn(&format!(
