@@ -129,7 +129,7 @@ impl HostContainers {
         }
         // The kernel still has the addresses and ports of all running containers, so it gets all of them at once again.
         if !running.is_empty()
-            && let Err(error) = host.tasks.network.apply().await
+            && let Err(error) = host.tasks.restore_network().await
         {
             tracing::warn!(%error, "cannot restore the network of the running containers");
         }

@@ -155,7 +155,8 @@ impl Tasks {
         if resumed.is_empty() {
             return tasks;
         }
-        if let Err(error) = tasks.context.network.assign(set.clone(), &serving).await {
+        tasks.context.network.set_assignments(set.clone(), &serving);
+        if let Err(error) = tasks.context.restore_network().await {
             tracing::error!(%error, "cannot restore the network of the tasks that ran before the daemon started");
         }
         let set = Arc::new(set);
@@ -177,6 +178,7 @@ impl Tasks {
     /// the kernel has their network, and the ingress proxy their routes.
     pub(crate) async fn assign(&mut self, set: &AssignmentSet) -> bool {
         self.guard.abort();
+        self.context.cache.mark_behind();
         let is_first = self.set.is_none();
         let serving = if is_first {
             self.adopt(set).await

@@ -147,7 +147,23 @@ impl<'a> Shop<'a> {
             Ok(is(shop.containers.len(), 5))
         })?;
         shop.answers()?;
+        shop.is_stored()?;
         Ok(shop)
+    }
+
+    /// Waits until each node has stored the present tasks. A daemon of 0.8 that is killed earlier leads clients to those before them.
+    fn is_stored(&self) -> Outcome {
+        // A published port is among the assignments of all nodes.
+        let create = "service create -d --name afterwards --replicas 0 --publish 8099:80 web:v1";
+        self.bed.ok(1, create)?;
+        for host in self.nodes {
+            until("the node stores its assignments", PATIENCE, || {
+                let stored = fs::read(host.data().join("assigned")).unwrap_or_default();
+                Ok(is(String::from_utf8_lossy(&stored).contains("afterwards"), true))
+            })?;
+        }
+        self.bed.ok(1, "service rm afterwards")?;
+        Ok(())
     }
 
     /// Sends a request from outside the cluster. Its answer must have `part`.

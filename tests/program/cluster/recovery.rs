@@ -139,6 +139,31 @@ pub(crate) fn forced_new_cluster(bed: &Bed) -> Outcome {
     equal("containers", bed.containers(4, "web")?, containers)
 }
 
+/// The stored assignments of h2 still name the old task, and no manager corrects them.
+pub(crate) fn crash_after_an_update(bed: &Bed) -> Outcome {
+    for (name, options) in [("web", "h3 --publish 8000:8080"), ("other", "h2")] {
+        let line = format!(
+            "service create -q --name {name} --update-monitor 0s --constraint node.hostname=={options} web:v1"
+        );
+        bed.ok(1, &line)?;
+    }
+    bed.ok(2, "run -d web:v1")?;
+    bed.ok(1, "service update -q --force web")?;
+    let port = (bed.host(2).address(), 8000).into();
+    let ask = || hosts::inside(&bed.hosts.outside(), || crate::rolling::ask_at_once(port));
+    until("h2 leads to the new task", PATIENCE, || {
+        Ok(ask()?.map_err(|error| error.to_string()))
+    })?;
+    bed.host(2).kill();
+    bed.host(1).kill();
+    bed.host(2).start()?;
+    for _ in 0..200 {
+        ask()??;
+    }
+    bed.host(1).start()?;
+    bed.settled(1, 2)
+}
+
 /// A container ends while no manager is there: its host restarts it, and the manager that comes back agrees.
 pub(crate) fn restarted_without_a_manager(bed: &Bed) -> Outcome {
     bed.ok(

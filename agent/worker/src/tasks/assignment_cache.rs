@@ -26,12 +26,24 @@ pub(crate) struct StoredAssignments {
     pub(crate) is_of_this_boot: bool,
 }
 
+/// How the file relates to the assignments in the kernel.
+#[derive(Debug, Default, PartialEq)]
+enum Lag {
+    #[default]
+    None,
+    /// New assignments are being applied.
+    Applying,
+    /// They wait for the next write.
+    Unwritten,
+}
+
 /// The file with the last assignments, and the assignments to write to it next.
 pub(crate) struct AssignmentCache {
     path: PathBuf,
     newest: Arc<watch::Sender<Option<Arc<AssignmentSet>>>>,
     /// Locked while the file is written or removed.
     file: Arc<Mutex<()>>,
+    lag: Arc<Mutex<Lag>>,
 }
 
 impl AssignmentCache {
@@ -40,6 +52,7 @@ impl AssignmentCache {
             path,
             newest: Arc::new(watch::Sender::new(None)),
             file: Arc::default(),
+            lag: Arc::default(),
         }
     }
 
@@ -59,9 +72,25 @@ impl AssignmentCache {
         self.newest.subscribe()
     }
 
+    /// Records that the kernel is about to get newer assignments than the file has. [`Self::store`] must follow.
+    pub(super) fn mark_behind(&self) {
+        let mut lag = self.lag.lock();
+        if std::mem::replace(&mut *lag, Lag::Applying) == Lag::None {
+            // On a full disk, the next write removes the old file.
+            let _ = std::fs::File::create(mark_of(&self.path));
+        }
+    }
+
+    /// Whether an earlier agent has ended before it wrote its last assignments.
+    pub(super) fn is_behind(&self) -> bool {
+        mark_of(&self.path).exists()
+    }
+
     /// Writes these assignments to the file soon, in the background.
     pub(super) fn store(&self, set: Arc<AssignmentSet>) {
+        let mut lag = self.lag.lock();
         self.newest.send_replace(Some(set));
+        *lag = Lag::Unwritten;
     }
 
     /// Reads the assignments of an earlier agent.
@@ -80,18 +109,26 @@ impl AssignmentCache {
         self.newest.send_replace(None);
         let _held = self.file.lock();
         let _ = std::fs::remove_file(&self.path);
+        let _ = std::fs::remove_file(mark_of(&self.path));
     }
 
     /// Writes the newest assignments to the file, unless [`Self::remove`] was called.
     async fn write_newest(&self) -> Result<(), String> {
         let (path, newest, file) = (self.path.clone(), self.newest.clone(), self.file.clone());
-        let write_one = move || {
+        let lag = self.lag.clone();
+        let write_one = move || -> io::Result<()> {
             let _held = file.lock();
-            let set = newest.borrow().clone();
+            let Some(set) = newest.borrow().clone() else {
+                return Ok(());
+            };
             // No file is better than an old one.
-            set.map_or(Ok(()), |set| {
-                write(&path, &set).inspect_err(|_| drop(std::fs::remove_file(&path)))
-            })
+            let written = write(&path, &set).inspect_err(|_| drop(std::fs::remove_file(&path)));
+            let mut lag = lag.lock();
+            if *lag == Lag::Unwritten && newest.borrow().as_ref().is_none_or(|now| Arc::ptr_eq(now, &set)) {
+                let _ = std::fs::remove_file(mark_of(&path));
+                *lag = Lag::None;
+            }
+            written
         };
         blocking(write_one).await?.map_err(|e| e.to_string())
     }
@@ -125,6 +162,11 @@ impl AssignmentCache {
             }
         }
     }
+}
+
+/// The empty file that exists while the file at `path` is older than the state of the kernel.
+fn mark_of(path: &Path) -> PathBuf {
+    path.with_extension("behind")
 }
 
 /// Writes the boot ID of the host, and then the assignments in the format in which managers send them.
@@ -264,6 +306,22 @@ mod tests {
         assert_eq!(cache.last_known(), None);
         cache.store(Arc::new(set()));
         assert_eq!(cache.last_known(), Some(Arc::new(set())));
+    }
+
+    #[tokio::test]
+    async fn the_file_is_behind_until_the_last_assignments_are_written() {
+        let dir = tempfile::tempdir().unwrap();
+        let next_agent = || AssignmentCache::new(dir.path().join("assigned"));
+        let cache = next_agent();
+        for _ in 0..2 {
+            cache.mark_behind();
+            cache.flush().await;
+            assert!(next_agent().is_behind(), "the kernel is being changed");
+            cache.store(Arc::new(set()));
+            assert!(next_agent().is_behind());
+            cache.flush().await;
+            assert!(!next_agent().is_behind());
+        }
     }
 
     #[test]

@@ -108,6 +108,15 @@ impl Default for StartLimits {
 }
 
 impl TaskContext {
+    /// Gives the kernel the network that an earlier agent has stored. If the kernel has a newer one, it keeps that until the next
+    /// change, because the stored one may lead clients to tasks that have ended.
+    pub(crate) async fn restore_network(&self) -> Result<(), net::NetError> {
+        if self.cache.is_behind() {
+            return Ok(());
+        }
+        self.network.apply().await
+    }
+
     /// The properties of this host that the configuration of a container depends on.
     pub(crate) fn facts(&self) -> HostFacts<'_> {
         HostFacts {
