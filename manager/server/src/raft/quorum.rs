@@ -10,10 +10,9 @@ use futures::stream::FuturesUnordered;
 use manager_core::State;
 use manager_core::nodes::members::quorum;
 use manager_core::nodes::node_health::STALE_LEADER_MAX;
-use openraft::Instant as _;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{LinearizableReadError, RaftError};
-use openraft::raft::ReadPolicy;
+use openraft::{Instant as _, LinearizerOption};
 use proto::raft as w;
 
 use super::transport::connections::SHORT_ANSWER_LIMIT;
@@ -78,9 +77,9 @@ impl Log {
     pub(crate) async fn confirm(&self) -> Result<u64, ProposeError> {
         let none = ProposeError::NotLeader { leader: None };
         let term = self.role.borrow().term;
-        // Both checks run at the same time. Each result is valid for a moment after this call began.
+        // openraft gives the index, and asks nobody while its lease holds. No clock is trusted, because the second check asks a quorum.
         let confirmed = futures::future::join(
-            self.raft.ensure_linearizable(ReadPolicy::ReadIndex),
+            self.raft.ensure_linearizable(LinearizerOption::new(None, true)),
             self.has_no_later_term(term),
         );
         let Ok((read, held)) = tokio::time::timeout(CONFIRM_LIMIT, confirmed).await else {
