@@ -14,7 +14,7 @@ use proto::control::{WatchEvent, WatchRequest};
 use proto::host::{LogEntry, LogsRequest};
 use proto::shared_specs::SharedSpecs;
 use proto::types::Kind;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 use tokio::task::JoinSet;
 use tonic::Status;
 
@@ -89,6 +89,8 @@ enum Event {
     Ended(u64, Result<(), Status>),
     /// Nodes, tasks or the service have changed.
     Changed(WatchEvent),
+    /// The caller wants no further tasks.
+    Closed,
     /// The daemon no longer reports changes.
     Lost(Status),
 }
@@ -99,6 +101,8 @@ pub struct Follower<E> {
     subjects: BTreeSet<Subject>,
     /// The followed services that exist, and so may get further tasks.
     growing: BTreeSet<ServiceId>,
+    /// Whether the logs end with the present tasks, although their services exist.
+    is_closed: bool,
     /// A node of 0.8 sends the kept logs of the last service of a request, and does not name it.
     last_service: Option<ServiceId>,
     plan: LogStreamPlan,
@@ -159,6 +163,7 @@ impl<E: CallError> Follower<E> {
             client: client.clone(),
             subjects: subjects.iter().copied().collect(),
             growing: BTreeSet::new(),
+            is_closed: false,
             last_service: request.kept_of.last().and_then(|id| id.parse().ok()),
             plan: LogStreamPlan::new(request),
             merge: Merge::new(patience),
@@ -200,6 +205,16 @@ impl<E: CallError> Follower<E> {
     /// Leaves out the logs of replicas that a scaling has removed.
     pub fn hide_removed_replicas(&mut self) {
         self.plan.hide_removed_replicas();
+    }
+
+    /// Lets the logs end with those of the known tasks, once `signal` is true. No line of these tasks is left out.
+    pub fn close_at(&mut self, mut signal: watch::Receiver<bool>) {
+        let events = self.events.clone();
+        self.readers.spawn(async move {
+            if signal.wait_for(|is_due| *is_due).await.is_ok() {
+                let _ = events.send(Event::Closed).await;
+            }
+        });
     }
 
     /// Returns the next item; absent at the end of all logs.
@@ -292,6 +307,10 @@ impl<E: CallError> Follower<E> {
     fn take(&mut self, event: Event) -> Result<(), E> {
         match event {
             Event::Opened(stream) => self.plan.stream_opened(stream),
+            Event::Closed => {
+                (self.is_closed, self.due_ms) = (true, Some(0));
+                self.plan.set_closed(true);
+            }
             Event::Searching(stream) => self.merge.expect_item(stream, self.waited_ms()),
             Event::PastEnded(stream) => self.merge.end_past(stream),
             Event::Line(stream, entry, permit) => {
@@ -371,7 +390,7 @@ impl<E: CallError> Follower<E> {
                 _ => {}
             }
         }
-        self.plan.set_closed(self.growing.is_empty());
+        self.plan.set_closed(self.is_closed || self.growing.is_empty());
         Ok(())
     }
 

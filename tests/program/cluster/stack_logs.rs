@@ -73,3 +73,23 @@ pub(crate) fn services_stay_apart(bed: &Bed) -> Outcome {
     })?;
     Ok(())
 }
+
+/// A migration fails once beside a service that goes on, and is restarted. Its log ends after the second run, with all lines.
+pub(crate) fn project_log_ends(bed: &Bed) -> Outcome {
+    const PROJECT: &str = "
+services:
+  db: {image: 'web:v1'}
+  migrate:
+    image: 'web:v1'
+    command: [sh, -c, 'cat /data/tried && exit; echo second >/data/tried; echo first; sleep 2; exit 1']
+    restart: on-failure
+    volumes: ['data:/data']
+volumes: {data: {}}
+";
+    let file = bed.hosts.dir().join("ending.yml");
+    std::fs::write(&file, PROJECT)?;
+    let compose = format!("compose -p shop -f {}", file.display());
+    bed.ok(1, &format!("{compose} up --detach"))?;
+    let said = bed.ok(1, &format!("{compose} logs -f --no-log-prefix migrate"))?;
+    equal("the lines", said.as_str(), "first\nsecond\n")
+}

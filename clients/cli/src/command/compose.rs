@@ -4,6 +4,7 @@ mod config;
 mod containers;
 mod deployed;
 pub(super) mod down;
+mod end;
 mod events;
 mod files;
 pub(super) mod foreground;

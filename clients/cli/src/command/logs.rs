@@ -7,11 +7,13 @@ use std::time::Duration;
 use client::logs::{Follower, LogItem, SORTED, Subject, kept_of};
 use client::time;
 use client::whole_lines::WholeLines;
+use futures::future::Either;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, Stream, StreamExt, stream};
 use model::merge::{Merge, MergeTimeouts, Next};
 use model::spec::TaskSpec;
 use proto::host::{LogEntry, LogsRequest};
+use tokio::sync::watch;
 
 use crate::client::{Client, Fail};
 use crate::locate::{self, ContainerChoice, locate_in_projects};
@@ -110,7 +112,7 @@ pub(super) struct Which {
     pub(super) choice: ContainerChoice,
     /// Follow log output
     #[arg(long, short)]
-    follow: bool,
+    pub(super) follow: bool,
     /// Number of lines to show from the end of the log of each replica or container, or all
     #[arg(long, short = 'n', default_value = "all", value_name = "NUMBER", value_parser = lines, allow_negative_numbers = true)]
     tail: Lines,
@@ -348,11 +350,22 @@ impl ShownLogs {
             subjects: Vec::new(),
             container: container.to_owned(),
             prefixes: self.prefixes.clone(),
+            end: None,
+            surplus: BTreeMap::new(),
+            lines: WholeLines::default(),
         });
         log.subjects.push(subject);
         if let Some(key) = (self.prefixes.keys.get(&subject.service)).filter(|_| !container.is_empty()) {
             (log.prefixes.keys).insert(subject.service, format!("{key}/{container}"));
         }
+    }
+
+    /// Lets the logs end with their present tasks once `end` is true.
+    pub(super) fn closed_at(mut self, end: Option<&watch::Receiver<bool>>) -> Self {
+        for log in self.by_container.values_mut() {
+            log.end = end.cloned();
+        }
+        self
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -376,6 +389,10 @@ struct ShownLog {
     /// Name of the container; empty for the first.
     container: String,
     prefixes: LinePrefixes,
+    end: Option<watch::Receiver<bool>>,
+    /// The number of lines of each task that are still to be left out.
+    surplus: BTreeMap<String, u64>,
+    lines: WholeLines,
 }
 
 impl ShownLog {
@@ -393,6 +410,9 @@ impl ShownLog {
         if self.prefixes.is_compose {
             follower.hide_removed_replicas();
         }
+        if let Some(end) = &self.end {
+            follower.close_at(end.clone());
+        }
         Ok(Box::new(follower))
     }
 
@@ -402,7 +422,7 @@ impl ShownLog {
     }
 
     /// The number of first lines to leave out, by task. Nodes apply `--tail` to each task, but all runs of a replica have one log.
-    async fn surplus(&self, client: &Client, which: &Which) -> Result<BTreeMap<String, u64>, Fail> {
+    async fn count_surplus(&self, client: &Client, which: &Which) -> Result<BTreeMap<String, u64>, Fail> {
         let mut surplus = BTreeMap::new();
         let Some(tail) = which.tail.filter(|tail| *tail > 0 && !self.is_of_tasks()) else {
             return Ok(surplus);
@@ -475,51 +495,61 @@ async fn show(
     // A follower is either being read, or waits in the merge with its next line.
     let mut reading = FuturesUnordered::new();
     let mut merge = Merge::<(usize, LogEntry, Box<Follower<Fail>>)>::new(UNLIMITED);
-    let mut surplus = Vec::new();
-    for (index, log) in logs.iter().enumerate() {
-        surplus.push(log.surplus(&client.on_one_connection(), which).await?);
+    for (index, log) in logs.iter_mut().enumerate() {
+        log.surplus = log.count_surplus(&client.on_one_connection(), which).await?;
         merge.add(index as u64, 0);
         reading.push(read(index, log.open(client, log.request(which)).await?));
     }
     let mut added = pin!(added.fuse());
     let mut out = Output::new(which.timestamps);
-    let mut lines = Vec::from_iter(logs.iter().map(|_| WholeLines::default()));
     loop {
         if let Next::Item((index, entry, follower)) = merge.next(0) {
             reading.push(read(index, follower));
-            let Some(line) = lines[index].take(entry) else {
+            let Some(line) = logs[index].lines.take(entry) else {
                 continue;
             };
-            if let Some(left @ 1..) = surplus[index].get_mut(&line.task) {
+            if let Some(left @ 1..) = logs[index].surplus.get_mut(&line.task) {
                 *left -= 1;
             } else if !logs[index].prefixes.print(&line, &mut out) {
                 return Ok(());
             }
             continue;
         }
-        let next = if let Some(ready) = reading.next().now_or_never() {
-            ready
-        } else {
-            out.flush();
-            tokio::select! {
-                next = reading.next() => next,
-                Some(log) = added.next() => {
-                    // All its lines are new.
-                    let request = LogsRequest { tail: None, ..log.request(which) };
-                    match log.open(client, request).await {
-                        Ok(follower) => {
-                            merge.add(logs.len() as u64, 0);
-                            reading.push(read(logs.len(), follower));
-                            logs.push(log);
-                            lines.push(WholeLines::default());
-                            surplus.push(BTreeMap::new());
-                        }
-                        // Its service is gone again.
-                        Err(error) if error.code == Some(tonic::Code::NotFound) => {}
-                        Err(error) => return Err(error),
-                    }
-                    continue;
+        // Added logs come first, because a busy follower always has a line.
+        let turn = {
+            let mut turn = pin!(async {
+                tokio::select! {
+                    biased;
+                    Some(log) = added.next() => Either::Left(log),
+                    next = reading.next() => Either::Right(next),
                 }
+            });
+            if let Some(ready) = (&mut turn).now_or_never() {
+                ready
+            } else {
+                out.flush();
+                turn.await
+            }
+        };
+        let next = match turn {
+            Either::Right(next) => next,
+            Either::Left(log) => {
+                // All its lines are new.
+                let request = LogsRequest {
+                    tail: None,
+                    ..log.request(which)
+                };
+                match log.open(client, request).await {
+                    Ok(follower) => {
+                        merge.add(logs.len() as u64, 0);
+                        reading.push(read(logs.len(), follower));
+                        logs.push(log);
+                    }
+                    // Its service is gone again.
+                    Err(error) if error.code == Some(tonic::Code::NotFound) => {}
+                    Err(error) => return Err(error),
+                }
+                continue;
             }
         };
         let Some((index, item, follower)) = next else {
@@ -555,8 +585,8 @@ async fn show(
         }
         reading.push(read(index, follower));
     }
-    for (log, open) in logs.iter_mut().zip(&mut lines) {
-        let _ = open.rest().all(|line| log.prefixes.print(&line, &mut out));
+    for log in logs {
+        let _ = log.lines.rest().all(|line| log.prefixes.print(&line, &mut out));
     }
     out.flush();
     Ok(())

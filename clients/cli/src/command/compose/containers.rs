@@ -9,8 +9,11 @@ use model::spec::{Mount, MountKind};
 use model::task_state::{DesiredState, TaskState};
 use proto::host::change_container_request::Change;
 use proto::types::Kind;
+use tokio::sync::watch;
 
 use super::deployed::{Deployed, Member};
+use super::end::until_ended;
+use super::lifecycle::names;
 use super::list::{ask_node, published};
 use super::terminal::{is_at_terminal, on_by_default};
 use crate::client::{Client, Fail};
@@ -213,13 +216,35 @@ impl ComposeLogsArgs {
     }
 }
 
-pub(super) async fn logs(client: &Client, mut project: Deployed, args: &ComposeLogsArgs) -> Result<u8, Fail> {
+/// Runs `compose logs`. As in Compose, a followed log ends when its containers have ended.
+pub(super) async fn logs(client: &Client, project: Deployed, args: &ComposeLogsArgs) -> Result<u8, Fail> {
+    let keys = Vec::from_iter(args.services.iter().map(|name| project.resolve(name, &mut None)));
+    let services = names(&project.with_stand_ins(&keys, false)?);
+    let (name, (end, has_ended)) = (project.name.clone(), watch::channel(false));
+    let mut shown = Box::pin(show_logs(client, project, args, Some(has_ended)));
+    tokio::select! {
+        code = &mut shown => return code,
+        () = until_ended(client, &name, (!keys.is_empty()).then_some(&services)), if args.which.follow => {}
+    }
+    end.send_replace(true);
+    shown.await
+}
+
+/// Shows the logs. Followed ones last until their services are removed, or until `has_ended` is true.
+pub(super) async fn show_logs(
+    client: &Client,
+    mut project: Deployed,
+    args: &ComposeLogsArgs,
+    has_ended: Option<watch::Receiver<bool>>,
+) -> Result<u8, Fail> {
     let mut is_fresh = true;
     let find = async || {
         if !std::mem::take(&mut is_fresh) {
             project.read_members(client).await?;
         }
-        shown_logs(client, &project, args).await
+        Ok(shown_logs(client, &project, args)
+            .await?
+            .closed_at(has_ended.as_ref()))
     };
     logs::of_services(client, find, &args.which).await
 }

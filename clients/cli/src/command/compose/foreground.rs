@@ -5,12 +5,11 @@ use std::time::Duration;
 
 use client::stack::{self, CommandWords, FoundProject, Machine, NoMessages, ProjectOptions, ProjectOutline};
 use client::time::now_ns;
-use model::object::Service;
-use model::spec::{RestartCondition, ServiceMode};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use super::containers::{self, ComposeLogsArgs};
 use super::deployed::Deployed;
+use super::end::{POLL, until_ended};
 use super::lifecycle::{names, stop_members, warn};
 use crate::client::{Client, Fail};
 use crate::command::up::{self as plain, UpOptions};
@@ -18,12 +17,8 @@ use crate::command::up_flags::UpLogFlags;
 use crate::progress::INTERRUPTED;
 use crate::render;
 
-/// Time between two looks at the services, and for the last lines of their logs.
-const POLL: Duration = Duration::from_secs(1);
 /// Pause before a look for the services of a deploy that is being sent.
 const SEARCH_PAUSE: Duration = Duration::from_millis(100);
-/// Number of looks in a row that must find the end. A slot is empty for a moment before a restart.
-const LOOKS_AT_END: u32 = 3;
 
 struct StopSignals {
     interrupt: Signal,
@@ -123,7 +118,7 @@ async fn live(client: &Client, options: &ProjectOptions, mut args: UpOptions) ->
     if code == 0 {
         tokio::select! {
             () = signals.next() => {}
-            () = until_ended(client, &project.name, &services) => return Ok(0),
+            () = until_ended(client, &project.name, Some(&services)) => return Ok(0),
         }
     }
     // `down` may have removed some meanwhile.
@@ -194,7 +189,7 @@ async fn show_logs(
         if !project.choose(&hosts, false).is_ok_and(|found| found.is_empty()) {
             let args = ComposeLogsArgs::following(&keys, flags, since_ns);
             // The services are gone, or the output is closed.
-            let Err(error) = containers::logs(client, project, &args).await else {
+            let Err(error) = containers::show_logs(client, project, &args, None).await else {
                 return;
             };
             since_ns = now_ns();
@@ -208,38 +203,4 @@ async fn show_logs(
         }
         tokio::time::sleep(POLL).await;
     }
-}
-
-/// Waits until these services are stopped, removed or done. Silent managers prove no end, and systemd would stop the project after it.
-async fn until_ended(client: &Client, project: &str, services: &[String]) {
-    let mut looks = 0;
-    while looks < LOOKS_AT_END {
-        tokio::time::sleep(POLL).await;
-        let is_over = matches!(have_ended(client, project, services).await, Ok(true));
-        looks = if is_over { looks + 1 } else { 0 };
-    }
-}
-
-async fn have_ended(client: &Client, project: &str, services: &[String]) -> Result<bool, Fail> {
-    let mut present = stack::services_on_manager(client, project).await?;
-    present.retain(|own| services.contains(&own.spec.name));
-    if present.iter().any(|own| always_returns(own)) {
-        return Ok(false);
-    }
-    for service in present {
-        let tasks = client.tasks(&[format!("service={}", service.id)]).await?;
-        if tasks.iter().any(|task| !task.status.state.is_terminal()) {
-            return Ok(false);
-        }
-    }
-    Ok(true)
-}
-
-/// Whether a service gets another task, however its last one has ended.
-fn always_returns(service: &Service) -> bool {
-    let spec = &service.spec;
-    let restarts = service.job.is_none() && spec.task.restart.condition == RestartCondition::Any;
-    !service.is_stopped
-        && spec.mode != (ServiceMode::Replicated { replicas: 0 })
-        && (restarts || spec.schedule.is_some())
 }
