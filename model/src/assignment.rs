@@ -7,7 +7,7 @@ use std::sync::Arc;
 use ipnet::IpNet;
 
 use crate::object::{Config, Network, RouteHandover, Secret, Task, TunnelKey};
-use crate::spec::{BalancerSettings, EndpointMode, PortSpec, Protocol, Route, TaskPort};
+use crate::spec::{BalancerSettings, EndpointMode, PortSpec, Protocol, Route, SocketPort, TaskPort};
 use crate::{ConfigId, NetworkId, NodeId, SecretId, ServiceId, TaskId};
 
 /// All assignments of one node: its tasks, and the objects that these tasks need.
@@ -183,10 +183,10 @@ pub struct ServiceAccess {
     pub new_authorities: BTreeMap<String, String>,
     /// For each task, the ports of routes whose clients it must not get, because its revision has no such port.
     pub unfit_ports: BTreeMap<TaskId, BTreeSet<TaskPort>>,
-    /// The TCP ports of the tasks that are published, exposed or routed.
-    pub declared_ports: BTreeSet<u16>,
+    /// The ports of the tasks that are published, exposed or routed.
+    pub declared_ports: BTreeSet<SocketPort>,
     /// For each running task without a check, the declared ports on which it has not listened. Most tasks have no entry.
-    pub closed_ports: BTreeMap<TaskId, BTreeSet<u16>>,
+    pub closed_ports: BTreeMap<TaskId, BTreeSet<SocketPort>>,
     /// The open ports of healthy tasks that only wait for another port. A route without a ready task may use them.
     pub open_ports: BTreeMap<TaskId, BTreeSet<TaskPort>>,
     /// How nodes check the ports of the routes; absent: they do not.

@@ -21,6 +21,7 @@ mod plain;
 mod reboot;
 mod route;
 mod route_rules;
+mod socket_ports;
 mod spec;
 mod stack;
 mod upkeep;

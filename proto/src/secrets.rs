@@ -214,7 +214,7 @@ classify! {
         id, meta, spec, spec_version, previous_spec, update, ports, vips, name_vips, status, previous_version, made, history, scaled, failed_versions, restored_version, is_dropped, undone_jobs, stopped_at_ms,
         image_choices,
         repeated_version, owner, job, tally, is_asleep, is_stopped, started_at_ms, oldest_revision, route_handovers, earlier_authorities, login_moves, guard_wait,
-        restart_version, stop_timeout, is_health_rule_known, unbudgeted_version, has_added_replicas, shared_ports, opened_ports, path_homes, named_copies: nothing
+        restart_version, stop_timeout, is_health_rule_known, unbudgeted_version, has_added_replicas, shared_ports, shared_udp_ports, opened_ports, path_homes, named_copies: nothing
     }
     types::PathHome { path, stage, nodes, share }
     types::ManualGuard { route, is_login, value, replaced, is_written, has_moved }
@@ -247,8 +247,8 @@ classify! {
     types::TaskStatus { state, at_ms, message, error, container, unready, activity, preempted_by, has_outlived_watch, message_output: nothing, error_output: nothing }
     types::ServiceSlot { service, slot }
     types::ContainerStatus { id, pid, exit_code, oom_killed, exposed_port, route_ports, check, has_earlier_files, crashes, crashed_container, failed_companion, broken_companion, ended_companions, unstarted_companions, listening, has_broken_disk, has_unmounted_volume }
-    types::OpenedPort { revision, port, is_shared }
-    types::Listening { declared, has_any_port, has_check, has_all_declared }
+    types::OpenedPort { revision, port, is_shared, protocol }
+    types::Listening { declared, has_any_port, has_check, has_all_declared, declared_udp, has_udp_list }
     types::RoutePorts { open, closed }
     types::TaskPort { number, http2, tcp, tls }
     types::Network { id, meta, spec, subnets, vni, owner }

@@ -44,6 +44,8 @@ mod container_names;
 mod copied_folders;
 #[path = "cluster/crashes.rs"]
 mod crashes;
+#[path = "cluster/datagrams.rs"]
+mod datagrams;
 #[path = "cluster/deploy_steps.rs"]
 mod deploy_steps;
 #[path = "cluster/drain.rs"]
@@ -853,6 +855,21 @@ const ALL: &[(&str, Start, Scenario)] = &[
         "only tasks that listen get clients",
         Start::Cluster(1, 2),
         rolling::only_listeners_get_clients,
+    ),
+    (
+        "the followed log of a project ends with its containers",
+        Start::Cluster(1, 1),
+        stack_logs::project_log_ends,
+    ),
+    (
+        "only tasks that listen get datagrams",
+        Start::Cluster(1, 1),
+        datagrams::only_listeners_get_datagrams,
+    ),
+    (
+        "a daemon that crashes after an update keeps the new tasks in its ports",
+        Start::Cluster(1, 2),
+        recovery::crash_after_an_update,
     ),
     (
         "readiness comes and goes",

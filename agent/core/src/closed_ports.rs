@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
+use std::ops::RangeInclusive;
 
 use model::spec::Protocol;
 
@@ -16,41 +17,44 @@ pub fn leave_out_closed(net: &mut WantedNetwork) {
         return;
     }
     for ((protocol, _), behind) in net.ports.iter_mut().chain(&mut net.proxied) {
-        if *protocol == Protocol::Tcp {
-            keep_listeners(behind, closed);
-        }
+        keep_listeners(behind, *protocol, closed);
     }
     for (vip, (_, behind)) in &net.vips {
-        let mapped = net
-            .mapped_ports
-            .range((*vip, Protocol::Tcp, 0)..=(*vip, Protocol::Tcp, u16::MAX));
-        let mapped: BTreeSet<u16> = mapped.map(|((.., port), _)| *port).collect();
-        let direct = behind
-            .iter()
-            .flat_map(|task| closed.range((*task, 0)..=(*task, u16::MAX)));
-        let direct: BTreeSet<u16> = direct.map(|(_, port)| *port).collect();
-        for port in mapped.union(&direct) {
+        let port_of = |(_, protocol, port): &(IpAddr, Protocol, u16)| (*protocol, *port);
+        let mapped = net.mapped_ports.range(ports_at(*vip));
+        let mapped = BTreeSet::from_iter(mapped.map(|(key, _)| port_of(key)));
+        let direct = behind.iter().flat_map(|task| closed.range(ports_at(*task)));
+        let direct = BTreeSet::from_iter(direct.map(port_of));
+        for &(protocol, port) in mapped.union(&direct) {
+            let is_mapped = mapped.contains(&(protocol, port));
             let with_target = |task: &IpAddr| {
-                let target = net.mapped_ports.get(&(*task, Protocol::Tcp, *port));
-                (*task, *target.filter(|_| mapped.contains(port)).unwrap_or(port))
+                let target = net.mapped_ports.get(&(*task, protocol, port));
+                (*task, *target.filter(|_| is_mapped).unwrap_or(&port))
             };
             let mut listeners = behind.iter().map(with_target).collect();
-            keep_listeners(&mut listeners, closed);
+            keep_listeners(&mut listeners, protocol, closed);
             if listeners.len() < behind.len() {
-                net.narrowed_ports.insert((*vip, *port), listeners);
+                net.narrowed_ports.insert((*vip, protocol, port), listeners);
             }
         }
     }
 }
 
+/// All TCP and UDP ports of an address.
+fn ports_at(address: IpAddr) -> RangeInclusive<(IpAddr, Protocol, u16)> {
+    (address, Protocol::Tcp, 0)..=(address, Protocol::Udp, u16::MAX)
+}
+
 /// Removes the closed backends of each IP version that has a listener.
-fn keep_listeners(backends: &mut Vec<(IpAddr, u16)>, closed: &BTreeSet<(IpAddr, u16)>) {
+fn keep_listeners(
+    backends: &mut Vec<(IpAddr, u16)>,
+    protocol: Protocol,
+    closed: &BTreeSet<(IpAddr, Protocol, u16)>,
+) {
+    let listens = |(address, port): &(IpAddr, u16)| !closed.contains(&(*address, protocol, *port));
     for is_ipv6 in [false, true] {
-        if backends
-            .iter()
-            .any(|b| b.0.is_ipv6() == is_ipv6 && !closed.contains(b))
-        {
-            backends.retain(|b| b.0.is_ipv6() != is_ipv6 || !closed.contains(b));
+        if backends.iter().any(|b| b.0.is_ipv6() == is_ipv6 && listens(b)) {
+            backends.retain(|b| b.0.is_ipv6() != is_ipv6 || listens(b));
         }
     }
 }
@@ -85,27 +89,29 @@ mod tests {
                 vec![(80, old), (81, new)],
             ),
         ] {
-            let both = |protocol| ((protocol, 8080), vec![old, new]);
-            let mut net = WantedNetwork {
-                vips: [(vip, (7, vec![old.0, new.0]))].into(),
-                mapped_ports: [(vip, 81), old, new]
-                    .map(|(ip, to)| ((ip, Protocol::Tcp, 8080), to))
-                    .into(),
-                ports: [Protocol::Tcp, Protocol::Udp].map(both).into(),
-                proxied: [both(Protocol::Tcp)].into(),
-                closed_ports: closed.into_iter().collect(),
-                ..WantedNetwork::default()
-            };
-            let mut wanted = net.clone();
-            wanted.ports.insert((Protocol::Tcp, 8080), published.clone());
-            wanted.proxied.insert((Protocol::Tcp, 8080), published);
-            wanted.narrowed_ports = narrowed
-                .into_iter()
-                .map(|(port, to)| ((vip, port), vec![to]))
-                .collect();
-            for _ in 0..2 {
-                leave_out_closed(&mut net);
-                assert_eq!(net, wanted, "{name}");
+            for protocol in [Protocol::Tcp, Protocol::Udp] {
+                let both = |protocol| ((protocol, 8080), vec![old, new]);
+                let mut net = WantedNetwork {
+                    vips: [(vip, (7, vec![old.0, new.0]))].into(),
+                    mapped_ports: [(vip, 81), old, new]
+                        .map(|(ip, to)| ((ip, protocol, 8080), to))
+                        .into(),
+                    ports: [Protocol::Tcp, Protocol::Udp].map(both).into(),
+                    proxied: [both(protocol)].into(),
+                    closed_ports: closed.iter().map(|(ip, port)| (*ip, protocol, *port)).collect(),
+                    ..WantedNetwork::default()
+                };
+                let mut wanted = net.clone();
+                wanted.ports.insert((protocol, 8080), published.clone());
+                wanted.proxied.insert((protocol, 8080), published.clone());
+                wanted.narrowed_ports = narrowed
+                    .iter()
+                    .map(|(port, to)| ((vip, protocol, *port), vec![*to]))
+                    .collect();
+                for _ in 0..2 {
+                    leave_out_closed(&mut net);
+                    assert_eq!(net, wanted, "{name}");
+                }
             }
         }
     }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use model::assignment::AssignmentSet;
 use model::object::{Listening, Task};
+use model::spec::{Protocol, SocketPort};
 use model::task_state::TaskState;
 use model::{NetworkId, TaskId, Timestamp};
 
@@ -25,7 +26,7 @@ const TAKEOVER: Duration = Duration::from_secs(60);
 const IDLE_PAUSES: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(30));
 
 /// The ports that the managers declare for all tasks of the service of `task`.
-pub fn ports_of_service<'a>(task: &Task, set: &'a AssignmentSet) -> Option<&'a BTreeSet<u16>> {
+pub fn ports_of_service<'a>(task: &Task, set: &'a AssignmentSet) -> Option<&'a BTreeSet<SocketPort>> {
     let declared = &set.services.get(&task.service)?.access.declared_ports;
     (!declared.is_empty()).then_some(declared)
 }
@@ -35,7 +36,7 @@ pub fn is_standby(task: &Task, set: &AssignmentSet) -> bool {
     set.services.get(&task.service).is_some_and(|service| {
         let closed = &service.access.closed_ports;
         let is_closed =
-            |task: TaskId, port: &u16| closed.get(&task).is_some_and(|ports| ports.contains(port));
+            |task: TaskId, port: &SocketPort| closed.get(&task).is_some_and(|ports| ports.contains(port));
         (service.access.declared_ports.iter()).any(|port| {
             is_closed(task.id, port) && service.backends.iter().any(|other| !is_closed(other.task, port))
         })
@@ -44,11 +45,14 @@ pub fn is_standby(task: &Task, set: &AssignmentSet) -> bool {
 
 /// The addresses of the tasks that receive connections, with the declared ports on which they have not listened. `serving` contains
 /// those of this host.
-pub(crate) fn closed_ports(set: &AssignmentSet, serving: &BTreeSet<TaskId>) -> BTreeSet<(IpAddr, u16)> {
+pub(crate) fn closed_ports(
+    set: &AssignmentSet,
+    serving: &BTreeSet<TaskId>,
+) -> BTreeSet<(IpAddr, Protocol, u16)> {
     let mut closed = BTreeSet::new();
-    let mut add = |addresses: &[(NetworkId, IpAddr)], ports: &BTreeSet<u16>| {
+    let mut add = |addresses: &[(NetworkId, IpAddr)], ports: &BTreeSet<SocketPort>| {
         for (_, address) in addresses {
-            closed.extend(ports.iter().map(|port| (*address, *port)));
+            closed.extend(ports.iter().map(|port| (*address, port.protocol, port.number)));
         }
     };
     for service in set
@@ -82,6 +86,22 @@ pub(crate) fn closed_ports(set: &AssignmentSet, serving: &BTreeSet<TaskId>) -> B
     closed
 }
 
+/// The addresses of the tasks of services with a declared UDP port.
+pub(crate) fn udp_servers(set: &AssignmentSet) -> BTreeSet<IpAddr> {
+    let services = set
+        .services
+        .values()
+        .filter(|own| has_udp(&own.access.declared_ports));
+    let addresses = services
+        .flat_map(|own| own.tasks())
+        .flat_map(|task| &task.addresses);
+    addresses.map(|(_, address)| *address).collect()
+}
+
+fn has_udp(ports: &BTreeSet<SocketPort>) -> bool {
+    ports.iter().any(|port| port.protocol == Protocol::Udp)
+}
+
 /// Whether the spec of a task has a check, whatever its images have.
 fn names_check(task: &Task) -> bool {
     let mut checks = task
@@ -95,7 +115,7 @@ fn names_check(task: &Task) -> bool {
 #[derive(Debug, Clone, Default)]
 pub struct SocketWatch {
     found: Option<Listening>,
-    declared: BTreeSet<u16>,
+    declared: BTreeSet<SocketPort>,
     /// Whether `declared` has the ports of the service. A node may get a task before them.
     pub knows_service: bool,
     /// When [`is_standby`] last held. It holds no more when the listener has ended, and the task is about to take over.
@@ -123,7 +143,7 @@ impl SocketWatch {
     }
 
     /// Sets the declared ports. A new one is looked for at once.
-    pub fn declare(&mut self, ports: BTreeSet<u16>) {
+    pub fn declare(&mut self, ports: BTreeSet<SocketPort>) {
         if !ports.is_subset(&self.declared) {
             self.last_look = None;
         }
@@ -134,7 +154,9 @@ impl SocketWatch {
     pub fn next_look(&self, rest: Duration) -> Option<Timestamp> {
         let found = self.found.as_ref();
         let lacks_port = found.is_some_and(|found| !found.closed_among(&self.declared).is_empty());
-        if !lacks_port && found.is_some_and(|found| found.has_any_port) {
+        let has_seen_udp =
+            |found: &Listening| found.has_udp_list || self.last_look.is_some() || !has_udp(&self.declared);
+        if !lacks_port && found.is_some_and(|found| found.has_any_port && has_seen_udp(found)) {
             return None;
         }
         let Some((first, last)) = self.first_look.zip(self.last_look) else {
@@ -160,23 +182,61 @@ impl SocketWatch {
         self.last_look = Some(now);
     }
 
-    /// Adds the result of a look, which has found the TCP ports `open`.
-    pub fn add(&mut self, open: &BTreeSet<u16>, has_any_port: bool, has_check: bool) {
+    /// Adds the result of a look, in which `declared` has all open ports.
+    pub fn add(&mut self, look: &Listening) {
         let found = self.found.get_or_insert_default();
-        found.has_any_port |= has_any_port;
-        found.has_check |= has_check;
-        for port in open.intersection(&self.declared) {
+        found.has_any_port |= look.has_any_port;
+        found.has_check |= look.has_check;
+        found.has_udp_list = look.has_udp_list;
+        for port in look.declared.intersection(&self.declared) {
             if found.declared.len() < Listening::PORTS_MAX {
                 found.declared.insert(*port);
             }
         }
-        found.has_all_declared = self.knows_service && self.declared.is_subset(&found.declared);
+        found.has_all_declared = self.knows_service && found.missing_among(&self.declared).is_empty();
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn tcp(numbers: impl IntoIterator<Item = u16>) -> BTreeSet<SocketPort> {
+        numbers.into_iter().map(SocketPort::tcp).collect()
+    }
+
+    fn look(open: BTreeSet<SocketPort>, has_check: bool) -> Listening {
+        Listening {
+            has_any_port: !open.is_empty(),
+            declared: open,
+            has_check,
+            ..Listening::default()
+        }
+    }
+
+    #[test]
+    fn a_udp_port_is_closed_only_if_the_node_can_list_its_sockets() {
+        let declared = BTreeSet::from([SocketPort::tcp(53), SocketPort::udp(53)]);
+        for has_udp_list in [false, true] {
+            let mut task = Task::default();
+            task.status.container.get_or_insert_default().listening = Some(Box::new(look(tcp([53]), false)));
+            let mut watch = SocketWatch::of(&task);
+            watch.declare(declared.clone());
+            assert_eq!(
+                watch.next_look(Duration::ZERO),
+                Some(Timestamp(0)),
+                "the report has no list"
+            );
+            watch.add(&Listening {
+                has_udp_list,
+                ..look(tcp([53]), false)
+            });
+            watch.looked(Timestamp(0));
+            let closed = BTreeSet::from_iter(has_udp_list.then_some(SocketPort::udp(53)));
+            assert_eq!(watch.found().unwrap().closed_among(&declared), closed);
+            assert_eq!(watch.next_look(Duration::ZERO).is_some(), has_udp_list);
+        }
+    }
 
     #[test]
     fn sockets_are_read_less_and_less_often_until_nothing_is_left_to_learn() {
@@ -192,11 +252,11 @@ mod tests {
             ("too many ports", 1..200, 1..100, false, 0, None),
         ] {
             let mut watch = SocketWatch::default();
-            watch.declare(declared.collect());
+            watch.declare(tcp(declared));
             assert_eq!(watch.next_look(Duration::ZERO), Some(Timestamp(0)), "{name}");
             watch.looked(Timestamp(0));
             watch.looked(Timestamp(age));
-            watch.add(&open.clone().collect(), !open.is_empty(), has_check);
+            watch.add(&look(tcp(open), has_check));
             let wanted = pause.map(|pause| Timestamp(age + pause));
             assert_eq!(watch.next_look(Duration::ZERO), wanted, "{name}");
             assert!(
@@ -213,14 +273,14 @@ mod tests {
             is_adopted: true,
             ..SocketWatch::default()
         };
-        watch.declare([80].into());
+        watch.declare(tcp([80]));
         watch.looked(Timestamp(0));
         watch.looked(Timestamp(900_000));
-        for (open, wanted) in [(BTreeSet::new(), Some(Timestamp(900_250))), ([80].into(), None)] {
-            watch.add(&open, !open.is_empty(), false);
+        for (open, wanted) in [(BTreeSet::new(), Some(Timestamp(900_250))), (tcp([80]), None)] {
+            watch.add(&look(open, false));
             assert_eq!(watch.next_look(Duration::ZERO), wanted);
         }
-        watch.declare([81].into());
+        watch.declare(tcp([81]));
         watch.looked(Timestamp(990_000));
         assert_eq!(
             watch.next_look(Duration::ZERO),
@@ -236,7 +296,7 @@ mod tests {
         task.status.container = Some(Default::default());
         let mut watch = SocketWatch::of(&task);
         assert_eq!(watch.next_look(Duration::ZERO), Some(Timestamp(0)));
-        watch.add(&BTreeSet::new(), false, false);
+        watch.add(&Listening::default());
         let mut status = task.status.clone();
         status.container.get_or_insert_default().listening = watch.found().cloned().map(Box::new);
         assert!(status.is_news_to(&task.status));
@@ -246,12 +306,12 @@ mod tests {
     fn a_port_stays_in_the_report_of_the_next_agent() {
         let mut task = Task::default();
         task.status.container.get_or_insert_default().listening = Some(Box::new(Listening {
-            declared: [80].into(),
+            declared: tcp([80]),
             ..Listening::default()
         }));
         let mut watch = SocketWatch::of(&task);
-        watch.declare([81].into());
-        watch.add(&[81, 82].into(), true, false);
-        assert_eq!(watch.found().unwrap().declared, [80, 81].into());
+        watch.declare(tcp([81]));
+        watch.add(&look(tcp([81, 82]), false));
+        assert_eq!(watch.found().unwrap().declared, tcp([80, 81]));
     }
 }

@@ -10,7 +10,7 @@ use model::spec::{EndpointMode, PortSpec, Protocol};
 use model::task_state::TaskState;
 use model::{NetworkId, NodeId, ServiceId, TaskId};
 
-use crate::listening::closed_ports;
+use crate::listening::{closed_ports, udp_servers};
 use crate::network_access::{NetworkPolicy, canary_shares, first_ipv4, keep_policy, policy};
 use crate::stack_names::{ScopeClients, StackNames, has_hostnames, visited};
 use crate::task_names::{ServiceName, TaskNames, tasks_by_alias};
@@ -29,10 +29,12 @@ pub struct WantedNetwork {
     pub vips: BTreeMap<IpAddr, (u32, Vec<IpAddr>)>,
     /// Mapped ports. Each has an entry for the virtual address, and one for each backend with the port at which that backend listens.
     pub mapped_ports: BTreeMap<(IpAddr, Protocol, u16), u16>,
-    /// Addresses of tasks, each with a declared TCP port on which the task has not listened.
-    pub closed_ports: BTreeSet<(IpAddr, u16)>,
-    /// Virtual address and TCP port → addresses and ports of the tasks that listen, if only some do.
-    pub narrowed_ports: BTreeMap<(IpAddr, u16), Vec<(IpAddr, u16)>>,
+    /// Addresses of tasks, each with a declared port on which the task has not listened.
+    pub closed_ports: BTreeSet<(IpAddr, Protocol, u16)>,
+    /// Virtual address and port → addresses and ports of the tasks that listen, if only some do.
+    pub narrowed_ports: BTreeMap<(IpAddr, Protocol, u16), Vec<(IpAddr, u16)>>,
+    /// Addresses of the tasks of services with a declared UDP port.
+    pub udp_servers: BTreeSet<IpAddr>,
     /// Published port → addresses and ports of the tasks that receive the connections.
     pub ports: BTreeMap<(Protocol, u16), Vec<(IpAddr, u16)>>,
     /// Published ports that use the PROXY protocol, which tells a task the address of its client → addresses and ports
@@ -278,6 +280,7 @@ pub fn wanted_network(
     net.metadata = metadata_grants(&net, set, attached);
     net.canaries = canary_shares(set);
     net.closed_ports = closed_ports(set, serving);
+    net.udp_servers = udp_servers(set);
     net
 }
 

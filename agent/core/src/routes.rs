@@ -11,7 +11,7 @@ use ingress_core::{
 };
 use model::assignment::{AssignmentSet, Backend, ChallengeKind, IngressAssignment, ServiceEndpoints};
 use model::object::RouteHandover;
-use model::spec::{Route, RouteAuth, RouteProtocol, RouteTls, TaskPort};
+use model::spec::{Route, RouteAuth, RouteProtocol, RouteTls, SocketPort, TaskPort};
 use model::{NodeId, ServiceId, TaskId};
 
 use crate::network_access::routed_address;
@@ -336,7 +336,8 @@ fn is_open_early(service: &ServiceEndpoints, task: &Backend, port: &TaskPort) ->
 /// Whether a task counts as listening for the routes with `port`.
 fn listens(service: &ServiceEndpoints, task: &Backend, port: &TaskPort) -> bool {
     let closed = service.access.closed_ports.get(&task.task);
-    port_of(service, task, port).is_some_and(|own| closed.is_none_or(|closed| !closed.contains(&own.number)))
+    port_of(service, task, port)
+        .is_some_and(|own| closed.is_none_or(|closed| !closed.contains(&SocketPort::tcp(own.number))))
 }
 
 /// The port of a task for the routes with `port`.

@@ -112,14 +112,16 @@ fn a_pool_has_the_ready_tasks_at_their_ports() {
     let rows: [Row; 17] = [
         (
             "no task listens",
-            |s| s.access.closed_ports = [(TaskId(1), [80].into())].into(),
+            |s| s.access.closed_ports = [(TaskId(1), [SocketPort::tcp(80)].into())].into(),
             "10.0.0.1:80",
         ),
         (
             "one task listens",
             |s| {
                 (s.access.routes[0].port, s.backends) = (80, vec![task(1), task(2)]);
-                s.access.closed_ports = [(TaskId(1), [80].into()), (TaskId(2), [81].into())].into();
+                s.access.closed_ports = [(TaskId(1), 80), (TaskId(2), 81)]
+                    .map(|(task, port)| (task, [SocketPort::tcp(port)].into()))
+                    .into();
             },
             "10.0.0.2:80",
         ),

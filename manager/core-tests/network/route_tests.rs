@@ -533,6 +533,6 @@ fn nodes_learn_exposed_ports_as_declared_ports() {
         access(&told(&sim, 1), "db")
             .unwrap()
             .declared_ports
-            .contains(&5432)
+            .contains(&model::spec::SocketPort::tcp(5432))
     );
 }

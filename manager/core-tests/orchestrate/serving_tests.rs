@@ -351,7 +351,7 @@ fn a_rollback_after_the_conversion_needs_the_ports_that_level_8_has_recorded() {
     let mut sim = with(1, server(2));
     sim.update(image("b"));
     sim.run(15);
-    sim.edit_stored_services(|s| s.shared_ports = vec![80]);
+    sim.edit_stored_services(|s| s.shared_ports = vec![model::spec::SocketPort::tcp(80)]);
     sim.write_at(Level::PREVIOUS);
     sim.convert_state();
     roll_back(&mut sim, None);

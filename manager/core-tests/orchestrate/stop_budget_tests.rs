@@ -7,7 +7,7 @@ use manager_core::orchestrate::shortfall;
 use manager_core::txn::{Action, Txn};
 use model::NodeId;
 use model::object::{Availability, Listening, NodeState, SlotKey, Task, UpdateState};
-use model::spec::{FailureAction, MountKind, ServiceMode, ServiceSpec, UpdateOrder};
+use model::spec::{FailureAction, MountKind, ServiceMode, ServiceSpec, SocketPort, UpdateOrder};
 
 use crate::orchestrate::tests::{Sim, image, spec};
 use crate::volumes::tests::{service, volume};
@@ -54,7 +54,7 @@ pub(super) fn server(replicas: u32) -> ServiceSpec {
 
 pub(super) fn port_80_if(is_open: bool) -> Listening {
     Listening {
-        declared: is_open.then_some(80).into_iter().collect(),
+        declared: is_open.then_some(SocketPort::tcp(80)).into_iter().collect(),
         ..Listening::default()
     }
 }
@@ -669,7 +669,7 @@ fn the_only_task_stops_first_in_a_move_if_it_has_no_clients_and_a_prepared_succe
 fn a_rollout_waits_one_minute_for_a_closed_port_and_then_warns() {
     let closed = Listening::default;
     let open = |ports: &[u16]| Listening {
-        declared: ports.iter().copied().collect(),
+        declared: ports.iter().copied().map(SocketPort::tcp).collect(),
         ..closed()
     };
     for (name, new, waits) in [
@@ -791,9 +791,9 @@ fn a_service_with_one_listener_at_a_time_goes_on_after_the_minute() {
 fn a_rollout_needs_each_shared_port_that_its_spec_names_and_no_other() {
     let ports = |image: &str| Listening {
         declared: if image == "a" {
-            [80, 90].into()
+            [80, 90].map(SocketPort::tcp).into()
         } else {
-            [90].into()
+            [SocketPort::tcp(90)].into()
         },
         ..Listening::default()
     };

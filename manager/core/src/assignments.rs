@@ -17,7 +17,7 @@ use model::assignment::{
 use model::object::{AccessEntry, Key, Listening, Node, NodeState, Object, Secret, Service, Task};
 use model::spec::{
     ContainerSpec, EndpointMode, ImageRef, NameMode, PortSpec, PublishMode, STACK_LABEL, ServiceMode,
-    TaskPort,
+    SocketPort, TaskPort,
 };
 use model::task_state::{DesiredState, TaskState};
 use model::{NetworkId, NodeId, ServiceId, Timestamp, template};
@@ -502,7 +502,7 @@ fn serves(task: &Task) -> bool {
 }
 
 /// The declared ports on which a task has listened; `None` if it counts as listening on all.
-fn open_ports(task: &Task) -> Option<&BTreeSet<u16>> {
+fn open_ports(task: &Task) -> Option<&BTreeSet<SocketPort>> {
     let unchecked = Listening::of(task).filter(|listening| !listening.has_check);
     unchecked.map(|listening| &listening.declared)
 }
@@ -539,8 +539,8 @@ fn seen_by_service(service: &Service, task: &Task) -> (Option<DesiredState>, boo
 }
 
 /// The part of a task's report from which the declared and closed ports of its service follow.
-fn seen_listening(task: &Task) -> Option<(&BTreeSet<u16>, bool)> {
-    Listening::of(task).map(|listening| (&listening.declared, listening.has_check))
+fn seen_listening(task: &Task) -> Option<(&BTreeSet<SocketPort>, bool, bool)> {
+    Listening::of(task).map(|listening| (&listening.declared, listening.has_check, listening.has_udp_list))
 }
 
 fn seen_ports(task: &Task) -> SeenPorts<'_> {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use super::{EarlierAuthority, GuardWait, LoginMove, Meta, RouteHandover, SlotKey, Task};
 use crate::fields::EncodedSize;
 use crate::job::JobStatus;
-use crate::spec::{PortSpec, PublishMode, ServiceMode, ServiceSpec};
+use crate::spec::{PortSpec, PublishMode, ServiceMode, ServiceSpec, SocketPort};
 use crate::task_state::{DesiredState, TaskState};
 use crate::{NetworkId, ServiceId, Timestamp};
 
@@ -75,7 +75,7 @@ pub struct Service {
     /// Whether the last update also raised the number of replicas, and no scaling has followed. See [`Service::is_growing`].
     pub has_added_replicas: bool,
     /// The declared ports on which no task of the incomplete rollout may be passive, as [`Service::opened_ports`] has shown.
-    pub shared_ports: Vec<u16>,
+    pub shared_ports: Vec<SocketPort>,
     /// The ports on which the tasks of each stored revision have listened when a rollout replaced them, the oldest revision first.
     pub opened_ports: Vec<OpenedPort>,
     /// The `-t` of the last command that has stopped the service or replaced its tasks.
@@ -101,8 +101,8 @@ pub struct Service {
 pub struct OpenedPort {
     /// Number of the revision.
     pub revision: u64,
-    /// The TCP port of the task.
-    pub port: u16,
+    /// The port of the task.
+    pub port: SocketPort,
     /// Whether another running task had the port at the same time.
     pub is_shared: bool,
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use super::quoted_text::{QuotedText, StatusOutput};
 use super::{Meta, VolumeClaim};
-use crate::spec::{Labels, Names, PortSpec, TaskPort, TaskSpec};
+use crate::spec::{Labels, Names, PortSpec, Protocol, SocketPort, TaskPort, TaskSpec};
 use crate::task_state::{DesiredState, TaskState};
 use crate::{NetworkId, NodeId, ServiceId, TaskId, Timestamp};
 
@@ -553,14 +553,16 @@ pub struct ContainerStatus {
 /// The ports on which a task has listened, apart from those on loopback. It only grows, and stays after the task's end.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Listening {
-    /// The published, exposed or routed TCP ports among them. It may be incomplete if the task has a check.
-    pub declared: BTreeSet<u16>,
+    /// The published, exposed or routed ports among them. It may be incomplete if the task has a check.
+    pub declared: BTreeSet<SocketPort>,
     /// Whether there is any, declared or not: TCP, or UDP outside the ephemeral range.
     pub has_any_port: bool,
     /// Whether a health check or a readiness check says when the task serves. A check of the image counts.
     pub has_check: bool,
     /// Whether no declared port was missing at the last look.
     pub has_all_declared: bool,
+    /// Whether the node has listed the UDP sockets at the last look. Some kernels cannot.
+    pub has_udp_list: bool,
 }
 
 impl Listening {
@@ -573,11 +575,19 @@ impl Listening {
     }
 
     /// The ports among `declared` whose clients should go to other tasks. A full list may lack open ports, so it gives none.
-    pub fn closed_among(&self, declared: &BTreeSet<u16>) -> BTreeSet<u16> {
+    pub fn closed_among(&self, declared: &BTreeSet<SocketPort>) -> BTreeSet<SocketPort> {
         if self.has_check || self.declared.len() >= Self::PORTS_MAX {
             return BTreeSet::new();
         }
-        declared - &self.declared
+        self.missing_among(declared)
+    }
+
+    /// The ports among `declared` for which the node has looked in vain.
+    pub fn missing_among(&self, declared: &BTreeSet<SocketPort>) -> BTreeSet<SocketPort> {
+        let missing = declared.difference(&self.declared).copied();
+        missing
+            .filter(|port| port.protocol == Protocol::Tcp || self.has_udp_list)
+            .collect()
     }
 }
 

@@ -1,11 +1,11 @@
 //! The specs of services and of their tasks.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
     Autoscale, Companion, ContainerSpec, Dependency, DependencyCondition, EndpointSpec, Labels, LogDriver,
     Mount, NetworkAttachment, OnDisconnect, Placement, PortSpec, Protocol, PublishMode, Rebalance, Resources,
-    RestartPolicy, Schedule, UpdateConfig, UpdateOrder,
+    RestartPolicy, Schedule, SocketPort, UpdateConfig, UpdateOrder,
 };
 
 /// Label of a job that runs one command beside a service of its stack. The value is the name of that service.
@@ -96,8 +96,8 @@ impl PartialEq for UnsentParts {
 }
 
 impl ServiceSpec {
-    /// The TCP ports of the tasks behind published ports and the ports of names, then those of `expose`.
-    pub fn tcp_targets(&self) -> impl Iterator<Item = u16> {
+    /// The ports of the tasks behind published ports, the ports of names and `expose`, on which tasks are expected to listen.
+    pub fn watched_ports(&self) -> BTreeSet<SocketPort> {
         let published = self
             .endpoint
             .ports
@@ -105,8 +105,7 @@ impl ServiceSpec {
             .map(|port| (port.protocol, port.target));
         let named = self.discovery.names.iter().flat_map(|name| &name.ports);
         let all = published.chain(named.map(|port| (port.protocol, port.target)));
-        all.filter_map(|(protocol, port)| (protocol == Protocol::Tcp).then_some(port))
-            .chain(self.exposed_ports.iter().copied())
+        SocketPort::watched(all.chain(self.exposed_ports.iter().map(|port| (Protocol::Tcp, *port))))
     }
 
     /// Whether a slot must never have two live tasks, so that a task must end before its replacement starts. This is so

@@ -4,8 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use model::assignment as m;
-use model::spec::TaskPort;
+use model::spec::{Protocol, SocketPort, TaskPort};
 
+use super::socket_ports::{port_numbers, socket_ports};
 use super::table::{self, Field};
 use super::{WireError, need, parse, small};
 use crate::dispatch as w;
@@ -22,7 +23,8 @@ checked_messages! {
         authorities: a.authorities.clone(),
         new_authorities: a.new_authorities.clone(),
         unfit_ports: a.unfit_ports.keys().filter_map(|task| w::UnfitPorts::of(a, *task)).collect(),
-        declared_ports: a.declared_ports.iter().copied().map(u32::from).collect(),
+        declared_ports: port_numbers(&a.declared_ports, Protocol::Tcp),
+        declared_udp_ports: port_numbers(&a.declared_ports, Protocol::Udp),
         open_ports: a.open_ports.iter().map(|(task, ports)| w::EarlyPorts { task: task.to_string(), ports: ports.iter().map(Into::into).collect() }).collect(),
         closed_ports: a.closed_ports.keys().filter_map(|task| w::ClosedPorts::of(a, *task)).collect(),
         allow_from: a.allow_from.as_ref().map(|ids| crate::types::AllowFrom { services: ids.to_wire() }),
@@ -36,7 +38,7 @@ checked_messages! {
         authorities: a.authorities,
         new_authorities: a.new_authorities,
         unfit_ports: a.unfit_ports.into_iter().map(unfit_ports).collect::<Result<_, _>>()?,
-        declared_ports: port_numbers(&a.declared_ports, "services.access.declared_ports")?,
+        declared_ports: socket_ports(&a.declared_ports, &a.declared_udp_ports, "services.access.declared_ports")?,
         open_ports: a.open_ports.into_iter().map(open_ports).collect::<Result<_, _>>()?,
         closed_ports: a.closed_ports.iter().map(closed_ports).collect::<Result<_, _>>()?,
         allow_from: a.allow_from.map(|ids| Field::from_wire(ids.services, "services.access.allow_from")).transpose()?,
@@ -95,18 +97,18 @@ impl w::ClosedPorts {
     pub(crate) fn of(access: &m::ServiceAccess, task: model::TaskId) -> Option<Self> {
         access.closed_ports.get(&task).map(|ports| Self {
             task: task.to_string(),
-            ports: ports.iter().copied().map(u32::from).collect(),
+            ports: port_numbers(ports, Protocol::Tcp),
+            udp_ports: port_numbers(ports, Protocol::Udp),
         })
     }
 }
 
-fn closed_ports(closed: &w::ClosedPorts) -> Result<(model::TaskId, BTreeSet<u16>), WireError> {
+fn closed_ports(closed: &w::ClosedPorts) -> Result<(model::TaskId, BTreeSet<SocketPort>), WireError> {
     let field = "services.access.closed_ports";
-    Ok((parse(&closed.task, field)?, port_numbers(&closed.ports, field)?))
-}
-
-fn port_numbers(ports: &[u32], field: &'static str) -> Result<BTreeSet<u16>, WireError> {
-    ports.iter().map(|port| small(*port, field)).collect()
+    Ok((
+        parse(&closed.task, field)?,
+        socket_ports(&closed.ports, &closed.udp_ports, field)?,
+    ))
 }
 
 fn open_ports(open: w::EarlyPorts) -> Result<(model::TaskId, BTreeSet<TaskPort>), WireError> {

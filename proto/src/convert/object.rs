@@ -5,12 +5,13 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use model::object as m;
-use model::spec::TaskPort;
+use model::spec::{Protocol, SocketPort, TaskPort};
 use model::task_state::{DesiredState, TaskState};
 use model::{NetworkId, ServiceId, Timestamp};
 
+use super::socket_ports::{port_numbers, socket_ports};
 use super::table::Field;
-use super::{WireError, need, parse};
+use super::{WireError, need, parse, small};
 use crate::types as w;
 
 /// Maximum number of characters that are kept of a program name. Names from the kernel have 15 bytes.
@@ -39,16 +40,18 @@ checked_messages! {
     g: m::ManualGuard, w::ManualGuard { route, is_login, value, replaced, is_written, has_moved };
     s: m::Service, w::Service {
         id, meta, owner, spec, spec_version, previous_spec, previous_version, repeated_version, history, update, scaled, job, image_choices,
-        is_asleep, is_stopped, restart_version, stop_timeout, is_health_rule_known, unbudgeted_version, has_added_replicas, shared_ports,
+        is_asleep, is_stopped, restart_version, stop_timeout, is_health_rule_known, unbudgeted_version, has_added_replicas,
         opened_ports, oldest_revision, failed_versions, restored_version, is_dropped, undone_jobs, path_homes, named_copies, route_handovers, earlier_authorities, login_moves,
         guard_wait;
         origin: made, started_at: started_at_ms, stopped_at: stopped_at_ms
     }
     write {
         ports: s.endpoint.ports.to_wire(), vips: s.endpoint.vips.to_wire(), name_vips: s.endpoint.name_vips.to_wire(),
+        shared_ports: port_numbers(&s.shared_ports, Protocol::Tcp), shared_udp_ports: port_numbers(&s.shared_ports, Protocol::Udp),
         status: None, tally: None
     }
     read {
+        shared_ports: socket_ports(&s.shared_ports, &s.shared_udp_ports, "shared_ports")?,
         endpoint: m::Endpoint {
             ports: Field::from_wire(s.ports, "ports")?,
             vips: Field::from_wire(s.vips, "vips")?,
@@ -56,7 +59,10 @@ checked_messages! {
         }
     };
 
-    p: m::OpenedPort, w::OpenedPort, in "opened_ports" { revision, port, is_shared };
+    p: m::OpenedPort, w::OpenedPort, in "opened_ports" { revision, is_shared }
+    write { port: p.port.number.into(), protocol: p.port.protocol.to_wire() }
+    read { port: SocketPort { protocol: Field::from_wire(p.protocol, "opened_ports.protocol")?, number: small(p.port, "opened_ports.port")? } };
+
     v: m::NameVip, w::NameVip, in "name_vips" { name, network, ip };
     a: m::EarlierAuthority, w::EarlierAuthority, in "earlier_authorities" { version, successor };
     g: m::GuardWait, w::GuardWait { after_version, late_nodes };
@@ -178,21 +184,24 @@ messages! {
 
 fn write_listening(listening: &m::Listening) -> w::Listening {
     w::Listening {
-        declared: listening.declared.iter().copied().map(u32::from).collect(),
+        declared: port_numbers(&listening.declared, Protocol::Tcp),
+        declared_udp: port_numbers(&listening.declared, Protocol::Udp),
         has_any_port: listening.has_any_port,
         has_check: listening.has_check,
         has_all_declared: listening.has_all_declared,
+        has_udp_list: listening.has_udp_list,
     }
 }
 
 fn read_listening(listening: w::Listening) -> m::Listening {
-    let ports = listening.declared.into_iter();
-    let valid = ports.filter_map(|port| u16::try_from(port).ok());
+    let valid: Vec<_> =
+        socket_ports(&listening.declared, &listening.declared_udp, "declared").unwrap_or_default();
     m::Listening {
-        declared: valid.take(m::Listening::PORTS_MAX).collect(),
+        declared: valid.into_iter().take(m::Listening::PORTS_MAX).collect(),
         has_any_port: listening.has_any_port,
         has_check: listening.has_check,
         has_all_declared: listening.has_all_declared,
+        has_udp_list: listening.has_udp_list,
     }
 }
 

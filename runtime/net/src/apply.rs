@@ -546,7 +546,8 @@ impl DataplaneWorker {
             }
             plan::record(&mut self.elements, &part);
         }
-        self.conntrack.forget_backends(unused);
+        let may_answer = old.is_some_and(|old| !old.udp_servers.is_disjoint(&unused));
+        self.conntrack.forget_backends(unused, may_answer);
         let newly_silent = &wanted.silent - &self.silent;
         (self.lost_servers).extend(self.conntrack.forget_lost_servers(newly_silent));
         self.silent.clone_from(&wanted.silent);

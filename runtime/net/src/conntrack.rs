@@ -27,6 +27,8 @@ const FEW_REQUESTS: usize = 2;
 /// That pause, as a multiple of the time for the last read, and its limit.
 const PAUSE: u32 = 4;
 const PAUSE_MAX: Duration = Duration::from_millis(100);
+/// How long the flows to a UDP server stay after it was taken away. An answer without its flow does not reach the client.
+const LAST_ANSWERS: Duration = Duration::from_millis(250);
 
 /// Receives the result after the conntrack thread has finished a request.
 pub(crate) type Done = oneshot::Receiver<Result<(), NetError>>;
@@ -35,6 +37,8 @@ pub(crate) type Done = oneshot::Receiver<Result<(), NetError>>;
 enum Request {
     /// Removes tracked flows to these servers, so that the next packet of a client goes to another backend. A failure is logged.
     ForgetServers(BTreeSet<IpAddr>, Stale, oneshot::Sender<()>),
+    /// Holds back the requests that follow, and all of the same read, until this time.
+    WaitUntil(Instant),
     /// Removes the tracked UDP flows to these ports of the host, if a flow has no answer yet or if one of these
     /// addresses has answered.
     ForgetPorts(
@@ -89,6 +93,11 @@ impl Conntrack {
             while let Ok(first) = queue.recv() {
                 let more = queue.try_iter().take(REQUESTS_MAX - 1);
                 let all: Vec<Request> = [first].into_iter().chain(more).collect();
+                for request in &all {
+                    if let Request::WaitUntil(time) = request {
+                        std::thread::sleep(time.saturating_duration_since(Instant::now()));
+                    }
+                }
                 let (began, is_busy) = (Instant::now(), all.len() > FEW_REQUESTS);
                 answer(&mut socket, all);
                 if is_busy {
@@ -104,10 +113,15 @@ impl Conntrack {
         })
     }
 
-    /// Asks the conntrack thread to remove the tracked UDP flows to these backends.
-    pub(crate) fn forget_backends(&self, backends: BTreeSet<IpAddr>) {
+    /// Asks the conntrack thread to remove the tracked UDP flows to these backends, after [`LAST_ANSWERS`] if they `may_answer`.
+    pub(crate) fn forget_backends(&self, backends: BTreeSet<IpAddr>, may_answer: bool) {
         if backends.is_empty() {
             return;
+        }
+        if may_answer {
+            let _ = self
+                .requests
+                .send(Request::WaitUntil(Instant::now() + LAST_ANSWERS));
         }
         let (done, result) = oneshot::channel();
         let request = Request::ForgetServers(backends, Stale::Datagrams, done);
@@ -196,7 +210,7 @@ fn answer(socket: &mut Socket, mut requests: Vec<Request>) {
         .flat_map(|request| match request {
             Request::ForgetServers(servers, ..) => servers.iter().copied().collect::<Vec<_>>(),
             Request::IsConnected(servers, _) => servers.clone(),
-            Request::ForgetPorts(..) => Vec::new(),
+            Request::ForgetPorts(..) | Request::WaitUntil(_) => Vec::new(),
         })
         .collect();
     let flows = flows_to(socket, &servers);
@@ -236,6 +250,7 @@ fn answer(socket: &mut Socket, mut requests: Vec<Request>) {
                 });
                 let _ = done.send(each.collect());
             }
+            Request::WaitUntil(_) => {}
             Request::IsConnected(servers, done) => {
                 let is_open = |flow: &Flow| flow.is_open() && servers.contains(&flow.server);
                 let _ = done.send(listed().map(|flows| flows.iter().any(is_open)));

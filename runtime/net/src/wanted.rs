@@ -44,8 +44,10 @@ pub struct Wanted {
     pub vips: BTreeMap<IpAddr, (u32, Vec<IpAddr>)>,
     /// Mapped ports. Each has an entry for the virtual address, and one for each backend with the port at which that backend listens.
     pub mapped_ports: BTreeMap<(IpAddr, Protocol, u16), u16>,
-    /// TCP ports of virtual addresses that only some of their backends serve, each with the addresses and ports of these backends.
-    pub narrowed_ports: BTreeMap<(IpAddr, u16), Vec<(IpAddr, u16)>>,
+    /// Ports of virtual addresses that only some of their backends serve, each with the addresses and ports of these backends.
+    pub narrowed_ports: BTreeMap<(IpAddr, Protocol, u16), Vec<(IpAddr, u16)>>,
+    /// Backends that serve UDP. When one is taken away, its flows stay for a moment, so that it can answer its last datagrams.
+    pub udp_servers: BTreeSet<IpAddr>,
     /// Published ports, each with the address and port of its backends. The kernel leads IPv6 clients
     /// to the backends with an IPv6 address; without one, this process connects TCP clients to the others.
     pub ports: BTreeMap<(Protocol, u16), Vec<(IpAddr, u16)>>,
@@ -120,7 +122,7 @@ impl Wanted {
         self.endpoints.retain(|address, _| address.is_ipv4());
         self.vips.retain(|address, _| address.is_ipv4());
         self.mapped_ports.retain(|(address, ..), _| address.is_ipv4());
-        self.narrowed_ports.retain(|(address, _), _| address.is_ipv4());
+        self.narrowed_ports.retain(|(address, ..), _| address.is_ipv4());
         self.bound.retain(|_, address| address.is_ipv4());
         self.published.retain(|(address, ..)| address.is_ipv4());
         self.open_to_host.retain(IpAddr::is_ipv4);

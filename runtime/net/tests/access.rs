@@ -255,8 +255,9 @@ fn a_narrowed_port_leads_only_to_its_listeners() {
     for (ip, _) in FAMILIES {
         wanted.vips.insert(ip(100), (1, vec![ip(3), ip(4)]));
         wanted.narrowed_ports = [
-            ((ip(100), PORT), vec![(ip(3), PORT)]),
-            ((ip(100), 88), vec![(ip(3), PORT), (ip(4), PORT)]),
+            ((ip(100), Protocol::Tcp, PORT), vec![(ip(3), PORT)]),
+            ((ip(100), Protocol::Udp, PORT), vec![(ip(4), PORT)]),
+            ((ip(100), Protocol::Tcp, 88), vec![(ip(3), PORT), (ip(4), PORT)]),
         ]
         .into();
         let new = |port| {

@@ -930,6 +930,31 @@ fn udp_flows_follow_a_change_of_their_virtual_address() {
 
 /// A flow that a silent backend has answered stays until the backend is given up. A flow without an answer moves at once.
 #[test]
+fn a_udp_server_that_is_taken_away_can_answer_its_last_datagram() {
+    let bed = Bed::new(1);
+    let (a, b) = (bed.attach(1, "a", 2), bed.attach(1, "b", 4));
+    let mut wanted = wanted(1, 1, &[(1, 2, 1), (1, 4, 1), (1, 5, 1)]);
+    wanted.vips = [(ip(100), (1, vec![ip(4)]))].into();
+    wanted.udp_servers = [ip(4)].into();
+    bed.apply(1, &wanted);
+    let server = inside(&b, || UdpSocket::bind((ip(4), PORT)).unwrap()).unwrap();
+    let client = inside(&a, || udp_to(ip(100), Duration::from_secs(2)).unwrap()).unwrap();
+    client.send_to(b"who", (ip(100), PORT)).unwrap();
+    let (_, asker) = server.recv_from(&mut [0; 8]).unwrap();
+
+    wanted.vips = [(ip(100), (1, vec![ip(5)]))].into();
+    let began = std::time::Instant::now();
+    (bed.runtime.block_on(bed.planes[0].apply_to_new_flows(wanted))).unwrap();
+    std::thread::sleep(Duration::from_millis(40));
+    server.send_to(b"b", asker).unwrap();
+    let sender = client.recv_from(&mut [0; 8]).map(|(_, sender)| sender.ip());
+    // A busy machine may have used up the time for the answer.
+    let was_late = began.elapsed() >= Duration::from_millis(250);
+    assert!(was_late || sender.is_ok_and(|sender| sender == ip(100)));
+    bed.end();
+}
+
+#[test]
 fn only_answered_flows_stay_with_a_silent_backend() {
     let mut bed = Bed::new(2);
     let all = [(1, 2, 1), (2, 4, 1), (2, 5, 1)];

@@ -371,7 +371,11 @@ fn report(local: &Local, task: &Task, now: Timestamp, wall: i64) -> Option<TaskS
         .and(local.started_at)
         .map(|_| ContainerStatus {
             listening: Some(Box::new(Listening {
-                declared: local.has_listened.then_some(80).into_iter().collect(),
+                declared: local
+                    .has_listened
+                    .then_some(model::spec::SocketPort::tcp(80))
+                    .into_iter()
+                    .collect(),
                 has_any_port: local.has_listened,
                 ..Listening::default()
             })),

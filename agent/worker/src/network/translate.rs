@@ -88,7 +88,10 @@ pub(super) fn translate(net: WantedNetwork, has_link: bool) -> Wanted {
             })
             .collect(),
         vips: net.vips,
-        narrowed_ports: net.narrowed_ports,
+        narrowed_ports: (net.narrowed_ports.into_iter())
+            .filter_map(|((address, p, port), behind)| Some(((address, protocol(p)?, port), behind)))
+            .collect(),
+        udp_servers: net.udp_servers,
         mapped_ports: net
             .mapped_ports
             .into_iter()

@@ -1110,7 +1110,7 @@ fn a_standby_has_no_closed_port_while_another_task_listens() {
                 .get_or_insert_default()
                 .listening
                 .get_or_insert_default();
-            listening.declared.insert(80);
+            listening.declared.insert(model::spec::SocketPort::tcp(80));
         });
         watch.observed.node_facts.entry(H2).or_default().closed_ports =
             closed.into_iter().map(model::TaskId).collect();

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use model::assignment::ServiceAccess;
 use model::object::{Listening, Service, Task};
+use model::spec::SocketPort;
 
 /// Adds the ports of the `placed` tasks. A port that one revision declares counts for all, because clients do not know revisions.
 pub(super) fn add(access: &mut ServiceAccess, service: &Service, placed: &[&Arc<Task>]) {
@@ -16,7 +17,8 @@ pub(super) fn add(access: &mut ServiceAccess, service: &Service, placed: &[&Arc<
     let containers = placed.iter().filter_map(|task| task.status.container.as_ref());
     let of_tasks = containers.flat_map(|container| {
         let routed = container.route_ports.iter().flatten();
-        routed.map(|(port, _)| port.number).chain(container.exposed_port)
+        let numbers = routed.map(|(port, _)| port.number).chain(container.exposed_port);
+        numbers.map(SocketPort::tcp)
     });
     let previous = service
         .previous_spec
@@ -24,8 +26,9 @@ pub(super) fn add(access: &mut ServiceAccess, service: &Service, placed: &[&Arc<
         .filter(|_| service.is_between_specs());
     let of_specs = service
         .spec
-        .tcp_targets()
-        .chain(previous.flat_map(|spec| spec.tcp_targets()));
+        .watched_ports()
+        .into_iter()
+        .chain(previous.flat_map(|spec| spec.watched_ports()));
     for port in open.chain(of_tasks).chain(of_specs) {
         if access.declared_ports.len() == Listening::PORTS_MAX {
             break;

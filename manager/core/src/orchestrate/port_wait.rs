@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use model::Timestamp;
 use model::object::{Listening, OpenedPort, Service, Task, UpdateState};
+use model::spec::SocketPort;
 use model::units::format_duration;
 
 use super::begun::of_rollout;
@@ -40,13 +41,14 @@ pub(super) fn must_listen(service: &Service, task: &Task) -> bool {
 }
 
 /// A needed port that the present spec names, and on which a task has not listened.
-fn needed_port(service: &Service, task: &Task) -> Option<u16> {
+fn needed_port(service: &Service, task: &Task) -> Option<SocketPort> {
     if service.shared_ports.is_empty() || !service.is_between_specs() || service.ignores_budget() {
         return None;
     }
     let needed = service
         .spec
-        .tcp_targets()
+        .watched_ports()
+        .into_iter()
         .filter(|port| service.shared_ports.contains(port));
     Listening::of(task)?.closed_among(&needed.collect()).pop_first()
 }
@@ -221,10 +223,10 @@ fn expected(state: &State, task: &Task) -> usize {
 }
 
 /// The number of `open` ports of an earlier task that the present spec names no more, and has not replaced by others.
-fn withdrawn(state: &State, earlier: &Task, open: &BTreeSet<u16>) -> Option<usize> {
+fn withdrawn(state: &State, earlier: &Task, open: &BTreeSet<SocketPort>) -> Option<usize> {
     let service = state.service(earlier.service)?;
-    let before = BTreeSet::from_iter(service.revision(earlier.spec_version)?.tcp_targets());
-    let now = BTreeSet::from_iter(service.spec.tcp_targets());
+    let before = service.revision(earlier.spec_version)?.watched_ports();
+    let now = service.spec.watched_ports();
     let gone = before.difference(&now).filter(|port| open.contains(port)).count();
     Some(gone.saturating_sub(now.difference(&before).count()))
 }

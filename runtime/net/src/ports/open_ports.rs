@@ -16,6 +16,8 @@ const CLIENT_PORTS: RangeInclusive<u16> = 32_768..=60_999;
 pub struct OpenPorts {
     /// The TCP ports.
     pub tcp: BTreeSet<u16>,
+    /// The UDP ports, also of clients that have no fixed peer; `None` if the kernel lists only TCP sockets.
+    pub udp: Option<BTreeSet<u16>>,
     /// Whether there is a TCP port, or a UDP port outside the range for clients.
     pub has_any: bool,
 }
@@ -26,8 +28,9 @@ impl OpenPorts {
         let read = |file| fs::read_to_string(format!("/proc/thread-self/net/{file}")).unwrap_or_default();
         let counts = ["sockstat", "sockstat6"].map(read).concat();
         let tcp = reachable(&families_in_use(&counts, Protocol::Tcp), Protocol::Tcp)?;
-        let has_any = !tcp.is_empty() || has_udp_server(&families_in_use(&counts, Protocol::Udp));
-        Ok(Self { tcp, has_any })
+        let udp = reachable(&families_in_use(&counts, Protocol::Udp), Protocol::Udp).ok();
+        let has_any = !tcp.is_empty() || udp.as_ref().is_some_and(has_server);
+        Ok(Self { tcp, udp, has_any })
     }
 }
 
@@ -63,9 +66,7 @@ fn families_in_use(counts: &str, protocol: Protocol) -> Vec<Family> {
     Family::ALL.iter().copied().filter(is_in_use).collect()
 }
 
-fn has_udp_server(families: &[Family]) -> bool {
-    // Some kernels list only TCP sockets.
-    let ports = reachable(families, Protocol::Udp).unwrap_or_default();
+fn has_server(ports: &BTreeSet<u16>) -> bool {
     let mut ends = ports.first().into_iter().chain(ports.last());
     ends.any(|port| !client_ports().contains(port))
 }

@@ -248,21 +248,22 @@ fn lead_to_slot(b: &mut Batch, chain: &'static str, slot: u32, to_backend: &[Exp
     b.rule(chain, &[&[load(&[0; 4], slot)][..], to_backend].concat());
 }
 
-/// Adds the rules for the TCP ports of virtual addresses that only some backends serve. If the slots of a port have just been
+/// Adds the rules for the ports of virtual addresses that only some backends serve. If the slots of a port have just been
 /// removed, the packet goes on to the rules for the whole address.
 fn balance_narrowed_ports(b: &mut Batch, family: Family) {
     let port = after_address(family, W0);
-    let key = [destination(family, W0), destination_port(port)];
+    let key = [
+        destination(family, W0),
+        protocol(port),
+        destination_port(port + 1),
+    ];
     let is_narrowed = [
         look_up(NARROWED, W0, W0),
         Expression::SetMark { from: W0 },
         Expression::Jump(TO_NARROWED),
     ];
     b.chain(TO_NARROWED);
-    b.rule(
-        DESTINATION,
-        &[&has_protocol(TCP)[..], &key, &is_narrowed].concat(),
-    );
+    b.rule(DESTINATION, &[key.clone(), is_narrowed].concat());
     let to_backend = [
         look_up(LISTENERS, W0, R1),
         Expression::DestinationNat {
@@ -271,7 +272,7 @@ fn balance_narrowed_ports(b: &mut Batch, family: Family) {
             port: Some(port),
         },
     ];
-    lead_to_slot(b, TO_NARROWED, port + 1, &[key, to_backend].concat());
+    lead_to_slot(b, TO_NARROWED, port + 2, &[&key[..], &to_backend].concat());
 }
 
 /// Adds the rules that send new connections to virtual addresses to their backends.

@@ -95,8 +95,11 @@ pub(crate) fn wanted_elements(wanted: &Wanted, now: &Elements) -> Elements {
 /// Gives `put` the elements for the ports of virtual addresses that only some backends serve.
 fn put_narrowed_ports(wanted: &Wanted, now: &Elements, mut put: impl FnMut(Set, Vec<u8>, Option<Vec<u8>>)) {
     let empty = BTreeMap::new();
-    for ((vip, port), backends) in &wanted.narrowed_ports {
-        let (family, prefix) = (Family::of(*vip), with_port(*vip, *port));
+    for ((vip, protocol, port), backends) in &wanted.narrowed_ports {
+        let (family, prefix) = (
+            Family::of(*vip),
+            [octets(*vip), port_key(*protocol, *port)].concat(),
+        );
         let values = backends_of(backends, family).map(|(ip, port)| (*ip, with_port(*ip, *port)));
         let current = now.get(&(family, LISTENERS)).unwrap_or(&empty);
         let slots = assign_slots(&prefix, values, &wanted.canaries, current);
@@ -329,6 +332,7 @@ pub(crate) fn changes_between(old: &Wanted, new: &Wanted, now: &Elements) -> Cha
         inner_ports: BTreeMap::new(),
         only_ipv4: BTreeSet::new(),
         silent: BTreeSet::new(),
+        udp_servers: BTreeSet::new(),
         canaries: of.canaries.clone(),
         access: access::missing_in(&other.access, &of.access),
         encrypts: false,
@@ -677,7 +681,7 @@ mod tests {
         type Edit = fn(&mut Wanted, &dyn Fn(u8) -> IpAddr);
         let edits: [(&str, Edit); 26] = [
             ("only some backends listen", |w, ip| {
-                w.narrowed_ports = [((ip(9), 80), vec![(ip(2), 80), (ip(3), 81)])].into()
+                w.narrowed_ports = [((ip(9), Protocol::Udp, 80), vec![(ip(2), 80), (ip(3), 81)])].into()
             }),
             ("a backend is a canary", |w, ip| w.canaries.extend([(ip(3), 10)])),
             ("canaries get another share", |w, ip| {

@@ -25,7 +25,7 @@ pub(crate) const VIPS: &str = "vips";
 pub(crate) const ENDPOINTS: &str = "eps";
 /// The port of each backend for a port of its virtual address. Only ports with an entry for the virtual address itself are mapped.
 pub(crate) const MAPPED: &str = "mapped";
-/// The number of slots of each TCP port of a virtual address that only some backends serve.
+/// The number of slots of each port of a virtual address that only some backends serve.
 pub(crate) const NARROWED: &str = "narrowed";
 /// The backend and its port behind each slot of such a port.
 pub(crate) const LISTENERS: &str = "listeners";
@@ -84,8 +84,8 @@ pub(crate) const SETS: &[(&str, Layout, Option<Layout>)] = &[
     (VIPS, (1, 0), Some((0, 4))),
     (ENDPOINTS, (1, 4), Some((1, 0))),
     (MAPPED, (1, 8), Some((0, 4))),
-    (NARROWED, (1, 4), Some((0, 4))),
-    (LISTENERS, (1, 8), Some((1, 4))),
+    (NARROWED, (1, 8), Some((0, 4))),
+    (LISTENERS, (1, 12), Some((1, 4))),
     (OPEN, (0, 8), Some((0, 4))),
     (PORTS, (0, 12), Some((1, 4))),
     (NETS, (1, 0), Some((0, 4))),

@@ -5,8 +5,9 @@ use std::collections::BTreeSet;
 use agent_core::Seen;
 use agent_core::listening::{SocketWatch, is_standby, ports_of_service};
 use model::Timestamp;
-use model::object::Task;
-use model::spec::Protocol;
+use model::object::{Listening, Task};
+use model::spec::{Protocol, SocketPort};
+use net::OpenPorts;
 
 use super::Worker;
 use crate::clock::boottime;
@@ -28,6 +29,17 @@ impl TaskSockets {
     }
 }
 
+fn look_of(open: &OpenPorts, has_check: bool) -> Listening {
+    let udp = open.udp.iter().flatten().copied().map(SocketPort::udp);
+    Listening {
+        declared: open.tcp.iter().copied().map(SocketPort::tcp).chain(udp).collect(),
+        has_any_port: open.has_any,
+        has_check,
+        has_all_declared: false,
+        has_udp_list: open.udp.is_some(),
+    }
+}
+
 impl Worker {
     /// Reads the sockets if that is due, which it is before the first report as Running. Returns the time of the next look.
     pub(super) async fn review_sockets(&mut self) -> Option<Timestamp> {
@@ -45,7 +57,7 @@ impl Worker {
         if self.sockets.watch.next_look(rest)? <= boottime() {
             let has_check = self.checks.has_probes() || self.pod.as_ref().is_some_and(|pod| pod.has_check());
             match self.context.network.open_ports(self.id).await {
-                Ok(open) => self.sockets.watch.add(&open.tcp, open.has_any, has_check),
+                Ok(open) => self.sockets.watch.add(&look_of(&open, has_check)),
                 Err(error) => tracing::debug!(%error, task = %self.id, "cannot read the sockets of a task"),
             }
             self.sockets.watch.looked(boottime());
@@ -65,9 +77,9 @@ impl Worker {
             .iter()
             .map(|port| (port.protocol, port.target));
         let own = published.chain(self.sockets.exposed.iter().flatten().copied());
-        let mut ports: BTreeSet<u16> = of_service.unwrap_or_default();
-        ports.extend(own.filter_map(|(protocol, port)| (protocol == Protocol::Tcp).then_some(port)));
-        ports.extend(self.ports.numbers());
+        let mut ports: BTreeSet<SocketPort> = of_service.unwrap_or_default();
+        ports.extend(SocketPort::watched(own));
+        ports.extend(self.ports.numbers().map(SocketPort::tcp));
         self.sockets.watch.declare(ports);
     }
 }
