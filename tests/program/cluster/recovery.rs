@@ -139,7 +139,7 @@ pub(crate) fn forced_new_cluster(bed: &Bed) -> Outcome {
     equal("containers", bed.containers(4, "web")?, containers)
 }
 
-/// The stored assignments of h2 still name the old task, and no manager corrects them.
+/// The stored assignments of h2 still name the old task, and no manager corrects them at once.
 pub(crate) fn crash_after_an_update(bed: &Bed) -> Outcome {
     for (name, options) in [("web", "h3 --publish 8000:8080"), ("other", "h2")] {
         let line = format!(
@@ -147,7 +147,12 @@ pub(crate) fn crash_after_an_update(bed: &Bed) -> Outcome {
         );
         bed.ok(1, &line)?;
     }
-    bed.ok(2, "run -d web:v1")?;
+    bed.ok(1, "network create -d overlay --attachable back")?;
+    bed.ok(2, "run -d --network back web:v1")?;
+    let mark = bed.host(2).data().join("assigned.behind");
+    until("h2 has stored the first task", PATIENCE, || {
+        Ok(is(mark.exists(), false))
+    })?;
     bed.ok(1, "service update -q --force web")?;
     let port = (bed.host(2).address(), 8000).into();
     let ask = || hosts::inside(&bed.hosts.outside(), || crate::rolling::ask_at_once(port));
@@ -156,9 +161,11 @@ pub(crate) fn crash_after_an_update(bed: &Bed) -> Outcome {
     })?;
     bed.host(2).kill();
     bed.host(1).kill();
+    let (began, is_behind) = (Instant::now(), mark.exists());
     bed.host(2).start()?;
-    for _ in 0..200 {
-        ask()??;
+    // The daemon waits longer than this for a manager.
+    while began.elapsed() < Duration::from_secs(2) {
+        ask()?.map_err(|error| format!("{error}; the file was behind: {is_behind}"))?;
     }
     bed.host(1).start()?;
     bed.settled(1, 2)

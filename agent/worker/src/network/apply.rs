@@ -49,6 +49,9 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 const RELOAD_REPAIR_EVERY: Duration = Duration::from_secs(1);
 /// Longest pause between two changes of the network configuration in the kernel.
 const PAUSE_MAX: Duration = Duration::from_millis(20);
+/// How long a network that may be outdated is kept from the kernel. It outlasts an election. The ports that the daemon serves itself are
+/// closed meanwhile.
+const ASSIGNMENTS_WAIT: Duration = Duration::from_secs(5);
 /// Number of waiting changes, or of tasks that start or stop, up to which the kernel is changed without a pause. A rollout
 /// has an old and a new task.
 const FEW_CHANGES: u8 = 2;
@@ -62,6 +65,8 @@ pub(crate) struct TaskNetwork {
     applied: tokio::sync::Mutex<LastApplied>,
     /// Notified when a change of the network failed and must be repeated.
     retry: Notify,
+    /// Changes of the kernel wait until this time, or until a manager has sent assignments.
+    held_until: watch::Sender<Option<Instant>>,
     /// Network paths to other hosts that the tasks of this host need → the node at the end of each path.
     paths: Mutex<BTreeMap<OverlayPath, NodeId>>,
     /// Network paths to hosts whose tasks have an alternative on another host.
@@ -152,6 +157,7 @@ impl TaskNetwork {
                 took: Duration::ZERO,
             }),
             retry: Notify::new(),
+            held_until: watch::Sender::default(),
             paths: Mutex::default(),
             balanced_paths: watch::Sender::default(),
             avoided_nodes: watch::Sender::default(),
@@ -246,9 +252,16 @@ impl TaskNetwork {
     /// that continue to receive connections.
     pub(crate) async fn assign(&self, set: AssignmentSet, serving: &[TaskId]) -> Result<(), NetError> {
         self.set_assignments(set, serving);
+        self.held_until.send_replace(None);
         // A task has its new address before a name leads there.
         self.add_routes().await;
         self.apply().await
+    }
+
+    /// Leaves the kernel as it is until [`Self::assign`] is called, for at most [`ASSIGNMENTS_WAIT`].
+    pub(crate) fn await_assignments(&self) {
+        self.held_until
+            .send_replace(Some(Instant::now() + ASSIGNMENTS_WAIT));
     }
 
     /// Like [`Self::assign`], but the kernel learns the assignments with the next change, such as the start of a container.
@@ -586,6 +599,11 @@ impl TaskNetwork {
 
     /// Configures the network in the kernel. Returns when all changes before this call are in effect for new flows.
     pub(crate) async fn apply(&self) -> Result<(), NetError> {
+        let held_until = *self.held_until.borrow();
+        if let Some(end) = held_until {
+            let mut held = self.held_until.subscribe();
+            let _ = tokio::time::timeout_at(end.into(), held.wait_for(Option::is_none)).await;
+        }
         let mine = self.inputs.lock().generation;
         let mut last = self.applied.lock().await;
         // A call that waited before this one has applied this change with its own.

@@ -77,13 +77,13 @@ impl AssignmentCache {
         let mut lag = self.lag.lock();
         if std::mem::replace(&mut *lag, Lag::Applying) == Lag::None {
             // On a full disk, the next write removes the old file.
-            let _ = std::fs::File::create(mark_of(&self.path));
+            let _ = std::fs::write(mark_of(&self.path), boot_id());
         }
     }
 
-    /// Whether an earlier agent has ended before it wrote its last assignments.
+    /// Whether an earlier agent of this boot has ended before it wrote its last assignments.
     pub(super) fn is_behind(&self) -> bool {
-        mark_of(&self.path).exists()
+        std::fs::read_to_string(mark_of(&self.path)).is_ok_and(|boot| boot == boot_id())
     }
 
     /// Writes these assignments to the file soon, in the background.
@@ -164,7 +164,7 @@ impl AssignmentCache {
     }
 }
 
-/// The empty file that exists while the file at `path` is older than the state of the kernel.
+/// The file that has the ID of the boot while the file at `path` is older than the state of the kernel.
 fn mark_of(path: &Path) -> PathBuf {
     path.with_extension("behind")
 }

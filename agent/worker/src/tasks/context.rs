@@ -108,13 +108,17 @@ impl Default for StartLimits {
 }
 
 impl TaskContext {
-    /// Gives the kernel the network that an earlier agent has stored. If the kernel has a newer one, it keeps that until the next
-    /// change, because the stored one may lead clients to tasks that have ended.
+    /// Gives the kernel the network that an earlier agent has stored. If the kernel has a newer one, the stored one may lead clients
+    /// to tasks that have ended. All changes then wait for a manager, and this function returns at once.
     pub(crate) async fn restore_network(&self) -> Result<(), net::NetError> {
-        if self.cache.is_behind() {
-            return Ok(());
+        if !self.cache.is_behind() {
+            return self.network.apply().await;
         }
-        self.network.apply().await
+        self.network.await_assignments();
+        let network = self.network.clone();
+        // It logs a failure, and tries again.
+        tokio::spawn(async move { network.apply().await });
+        Ok(())
     }
 
     /// The properties of this host that the configuration of a container depends on.
