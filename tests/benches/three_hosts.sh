@@ -22,7 +22,7 @@ here=$(cd "$(dirname "$0")" && pwd)
 system=${2:?usage: three_hosts.sh rswarm|nomad|docker [MEASURE...]}
 shift 2
 
-MEASURES=(idle_memory scale_51 update_10 update_20 host_lost leader_cut_off leader_killed)
+MEASURES=(idle_memory scale_51 update_20 host_lost leader_cut_off leader_killed)
 HOSTS=(1 2 3)
 # Seconds after which a wait fails. Nomad's update with default settings takes about half of it.
 PATIENCE=240
@@ -78,16 +78,13 @@ measure_scale_51() {
     sleep 1
 }
 
-measure_update_10() { updates update_10 10 2000 5; }
-measure_update_20() { updates update_20 20 3000 1 unwatched; }
-
-# MEASURE TASKS FIRST_MARK REST [unwatched]. An update begins when the tasks have run for REST seconds, and nothing watches them.
-updates() {
-    local measure=$1 tasks=$2 mark=$3 rest=$4 began
-    create "$measure" "$tasks" "$mark" "${@:5}"
+# The update begins when the tasks have run for a second, and nothing watches them.
+measure_update_20() {
+    local measure=update_20 tasks=20 mark=3000 began
+    create "$measure" "$tasks" "$mark" unwatched
     await at_least "$tasks" "$mark"
     await is_settled "$measure"
-    sleep "$rest.5"
+    sleep 1.5
     mark=$((mark + 1))
     began=$(now_us)
     update "$measure" "$mark"
