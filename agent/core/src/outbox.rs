@@ -26,10 +26,11 @@ pub fn has_lost_changes(known: &Task, sent: &Task) -> bool {
 }
 
 /// Whether the assignments lack a fact that the node has reported, so that a new session must repeat the status. The managers that
-/// stored the end of a task may be lost, and a leader of 0.8 drops the ports of a task while its cluster is below level 8.
+/// stored the end of a task may be lost, and a leader of 0.8 drops the UDP ports of a task, and below level 8 all ports.
 pub fn is_unconfirmed(known: &Task, reported: &TaskStatus) -> bool {
-    let has_ports = (reported.container.as_ref()).is_some_and(|own| own.listening.is_some());
-    known.is_live() && (reported.state.is_terminal() || (has_ports && Listening::of(known).is_none()))
+    let count = |own: &Listening| own.declared.len();
+    let ports = (reported.container.as_ref()).and_then(|own| own.listening.as_deref());
+    known.is_live() && (reported.state.is_terminal() || ports.map(count) > Listening::of(known).map(count))
 }
 
 /// The answer to the question whether a task has outlived its watch. `known` is its last status, and `runs` looks at its process.

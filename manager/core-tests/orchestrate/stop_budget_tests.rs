@@ -819,6 +819,39 @@ fn a_rollout_needs_each_shared_port_that_its_spec_names_and_no_other() {
 }
 
 #[test]
+fn a_rollout_needs_a_udp_port_only_without_a_tcp_port_and_on_a_node_that_lists_it() {
+    let (tcp, udp) = (SocketPort::tcp(80), SocketPort::udp(53));
+    for (name, old, new, has_udp_list, want) in [
+        ("it never listens", vec![udp], vec![], true, ["b", "a"]),
+        (
+            "it opens the port for calls",
+            vec![tcp, udp],
+            vec![tcp],
+            true,
+            ["b", "b"],
+        ),
+        ("its node cannot tell", vec![udp], vec![], false, ["b", "b"]),
+    ] {
+        let mut web = server(2);
+        web.endpoint.ports = vec![model::spec::PortSpec {
+            protocol: udp.protocol,
+            target: udp.number,
+            ..crate::orchestrate::tests::port(5353, model::spec::PublishMode::Ingress)
+        }];
+        let ports = |image: &str| Listening {
+            declared: if image == "a" { &old } else { &new }.iter().copied().collect(),
+            has_udp_list: has_udp_list || image == "a",
+            ..Listening::default()
+        };
+        let mut sim = with(2, web);
+        run_listening(&mut sim, 1, ports);
+        sim.update(image("b"));
+        run_listening(&mut sim, 90, ports);
+        assert_eq!(sim.images(), want, "{name}");
+    }
+}
+
+#[test]
 fn no_new_task_starts_beside_an_old_one_if_all_stop_at_once() {
     // The second node stalls at each step of the rollout in turn.
     for steps in 0..8 {

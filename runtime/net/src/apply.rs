@@ -529,7 +529,11 @@ impl DataplaneWorker {
             own: wanted.overlay.own,
             backends: plan::proxied_backends(wanted),
         });
-        let unused = plan::unused_backends(&changes, &self.silent, wanted);
+        let mut unused = plan::unused_backends(&changes, &self.silent, wanted);
+        unused.extend(
+            old.into_iter()
+                .flat_map(|old| plan::left_out_of_udp_ports(old, wanted)),
+        );
         for part in plan::transactions(changes) {
             for family in self.families {
                 let mut batch = Batch::new(*family, TABLE);

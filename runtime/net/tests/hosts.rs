@@ -928,7 +928,6 @@ fn udp_flows_follow_a_change_of_their_virtual_address() {
     bed.end();
 }
 
-/// A flow that a silent backend has answered stays until the backend is given up. A flow without an answer moves at once.
 #[test]
 fn a_udp_server_that_is_taken_away_can_answer_its_last_datagram() {
     let bed = Bed::new(1);
@@ -947,13 +946,14 @@ fn a_udp_server_that_is_taken_away_can_answer_its_last_datagram() {
     (bed.runtime.block_on(bed.planes[0].apply_to_new_flows(wanted))).unwrap();
     std::thread::sleep(Duration::from_millis(40));
     server.send_to(b"b", asker).unwrap();
-    let sender = client.recv_from(&mut [0; 8]).map(|(_, sender)| sender.ip());
     // A busy machine may have used up the time for the answer.
-    let was_late = began.elapsed() >= Duration::from_millis(250);
+    let was_late = began.elapsed() >= Duration::from_millis(200);
+    let sender = client.recv_from(&mut [0; 8]).map(|(_, sender)| sender.ip());
     assert!(was_late || sender.is_ok_and(|sender| sender == ip(100)));
     bed.end();
 }
 
+/// A flow that a silent backend has answered stays until the backend is given up. A flow without an answer moves at once.
 #[test]
 fn only_answered_flows_stay_with_a_silent_backend() {
     let mut bed = Bed::new(2);

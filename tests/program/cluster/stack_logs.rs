@@ -81,7 +81,7 @@ services:
   db: {image: 'web:v1'}
   migrate:
     image: 'web:v1'
-    command: [sh, -c, 'cat /data/tried && exit; echo second >/data/tried; echo first; sleep 2; exit 1']
+    command: [sh, -c, 'cat /data/tried 2>/dev/null && exit; echo second >/data/tried; echo first; sleep 2; exit 1']
     restart: on-failure
     volumes: ['data:/data']
 volumes: {data: {}}

@@ -141,7 +141,10 @@ pub(super) fn note_ports(scratch: &mut Scratch, service: &Service) {
         (is_model || (!is_rollback && own.revision > previous)) && (own.is_shared || is_single)
     };
     let needed = BTreeSet::from_iter(opened.iter().filter(is_needed).map(|own| own.port));
-    let needed = Vec::from_iter(needed.into_iter().take(Listening::PORTS_MAX));
+    // Beside a TCP port, a program may open a UDP port only for a call. The TCP port shows that it has started.
+    let protocol = needed.first().map(|port| port.protocol);
+    let needed = needed.into_iter().filter(|port| Some(port.protocol) == protocol);
+    let needed = Vec::from_iter(needed.take(Listening::PORTS_MAX));
     if (&opened, &needed) != (&service.opened_ports, &service.shared_ports) {
         scratch.edit_service(service.id, |s| {
             (s.opened_ports, s.shared_ports) = (opened, needed)

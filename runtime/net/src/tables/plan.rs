@@ -465,6 +465,28 @@ pub(crate) fn unused_backends(
     unused
 }
 
+/// Returns the backends that a UDP port leaves out from now on, because others listen there. A flow that began while no backend
+/// listened would stay with such a backend for as long as its client sends.
+pub(crate) fn left_out_of_udp_ports(old: &Wanted, new: &Wanted) -> BTreeSet<IpAddr> {
+    let addresses =
+        |backends: &[(IpAddr, u16)]| BTreeSet::from_iter(backends.iter().map(|(address, _)| *address));
+    let mut left_out = BTreeSet::new();
+    for (port, now) in new.ports.iter().filter(|(port, _)| port.0 == Protocol::Udp) {
+        if let Some(before) = old.ports.get(port).filter(|before| *before != now) {
+            left_out.extend(&addresses(before) - &addresses(now));
+        }
+    }
+    for (port @ (vip, protocol, _), now) in &new.narrowed_ports {
+        if *protocol == Protocol::Udp
+            && !old.narrowed_ports.contains_key(port)
+            && let Some((_, before)) = old.vips.get(vip)
+        {
+            left_out.extend(&BTreeSet::from_iter(before.iter().copied()) - &addresses(now));
+        }
+    }
+    &left_out - &new.silent
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -485,6 +507,22 @@ mod tests {
             vips: BTreeMap::from([(ip(9), (1, vec![ip(2), ip(3)])), (ip(8), (1, vec![]))]),
             ports: BTreeMap::from([((Protocol::Tcp, 80), vec![(ip(2), 8080)])]),
             ..Wanted::default()
+        }
+    }
+
+    #[test]
+    fn flows_leave_a_backend_when_only_others_listen_on_their_udp_port() {
+        let ip = |n| IpAddr::from([10, 0, 0, n]);
+        for (protocol, left_out) in [(Protocol::Udp, vec![ip(3)]), (Protocol::Tcp, vec![])] {
+            let mut old = wanted();
+            old.ports = [((protocol, 53), vec![(ip(2), 53), (ip(3), 53)])].into();
+            let (mut published, mut narrowed) = (old.clone(), old.clone());
+            published.ports = [((protocol, 53), vec![(ip(2), 53)])].into();
+            narrowed.narrowed_ports = [((ip(9), protocol, 53), vec![(ip(2), 53)])].into();
+            for new in [published, narrowed] {
+                assert_eq!(Vec::from_iter(left_out_of_udp_ports(&old, &new)), left_out);
+                assert!(left_out_of_udp_ports(&new, &new).is_empty());
+            }
         }
     }
 

@@ -13,7 +13,7 @@ pub(super) const POLL: Duration = Duration::from_secs(1);
 /// Number of looks in a row that must find the end. A slot is empty for a moment before a restart.
 const LOOKS_AT_END: u32 = 3;
 
-/// Waits until these services, or else all, are stopped, removed or done. Silent managers prove no end, and systemd would stop the project after it.
+/// Waits until these services, or else all but those of `compose run`, are stopped, removed or done. Silent managers prove no end, and systemd would stop the project after it.
 pub(super) async fn until_ended(client: &Client, project: &str, services: Option<&[String]>) {
     let mut looks = 0;
     while looks < LOOKS_AT_END {
@@ -25,7 +25,11 @@ pub(super) async fn until_ended(client: &Client, project: &str, services: Option
 
 async fn have_ended(client: &Client, project: &str, services: Option<&[String]>) -> Result<bool, Fail> {
     let mut present = stack::services_on_manager(client, project).await?;
-    present.retain(|own| services.is_none_or(|names| names.contains(&own.spec.name)));
+    present.retain(|own| {
+        services.map_or(own.spec.one_off_of().is_none(), |names| {
+            names.contains(&own.spec.name)
+        })
+    });
     if present.iter().any(|own| always_returns(own)) {
         return Ok(false);
     }
@@ -44,5 +48,5 @@ fn always_returns(service: &Service) -> bool {
     let restarts = service.job.is_none() && spec.task.restart.condition == RestartCondition::Any;
     !service.is_stopped
         && spec.mode != (ServiceMode::Replicated { replicas: 0 })
-        && (restarts || spec.schedule.is_some())
+        && (restarts || spec.schedule.is_some() || service.is_asleep)
 }
