@@ -66,6 +66,8 @@ mod following;
 mod git_http;
 #[path = "cluster/guestbook.rs"]
 mod guestbook;
+#[path = "cluster/guides.rs"]
+mod guides;
 #[path = "cluster/half_broken.rs"]
 mod half_broken;
 #[path = "cluster/health.rs"]
@@ -126,8 +128,6 @@ mod preview;
 mod project;
 #[path = "cluster/project_hooks.rs"]
 mod project_hooks;
-#[path = "cluster/quickstart.rs"]
-mod quickstart;
 #[path = "cluster/reboots.rs"]
 mod reboots;
 #[path = "cluster/recovery.rs"]
@@ -1033,7 +1033,7 @@ const ON_DATABASES: &[(&str, Start, Scenario)] = &[
     (
         "the quickstart works as written",
         Start::Hosts(3),
-        quickstart::works_as_written,
+        guides::quickstart_works_as_written,
     ),
     (pairs::SCENARIO, Start::Hosts(3), pairs::lose_nothing),
     (chart::SCENARIO, Start::Cluster(1, 2), chart::keeps_its_rows),
@@ -1134,32 +1134,36 @@ const BEFORE_A_RELEASE: &[&str] = &[
     volume_disks::SCENARIO,
 ];
 
+fn trial(name: String, start: Start, scenario: impl FnOnce(&Bed) -> Outcome + Send + 'static) -> Trial {
+    Trial::test(name.clone(), move || {
+        begins(&name);
+        let began = Instant::now();
+        let (hosts, cluster) = match start {
+            Start::Hosts(count) | Start::Earlier(_, count) => (count, None),
+            Start::Cluster(managers, workers) => (managers + workers, Some((managers, workers))),
+            Start::Many => (3 + many::workers(), Some((3, many::workers()))),
+        };
+        let bed = match start {
+            Start::Earlier(release, _) => Bed::hosts_of(&release.program()?, hosts)?,
+            _ => Bed::hosts(hosts)?,
+        };
+        let formed = cluster.map_or(Ok(()), |(managers, workers)| bed.form(managers, workers));
+        let outcome = formed.and_then(|()| scenario(&bed));
+        if outcome.is_err() {
+            eprintln!("{}", bed.logs());
+        }
+        println!("    {:.1} s: {name}", began.elapsed().as_secs_f64());
+        let ended = bed.end();
+        outcome.and(ended)
+    })
+}
+
 fn main() -> ExitCode {
     let mut args = Arguments::from_args();
     args.test_threads = args.test_threads.or(Some(TOGETHER));
     let can_run = needs::has_root_and(&[]);
     let trials = ALL.iter().chain(ON_DATABASES).map(|(name, start, scenario)| {
-        let trial = Trial::test(*name, move || {
-            begins(name);
-            let began = Instant::now();
-            let (hosts, cluster) = match *start {
-                Start::Hosts(count) | Start::Earlier(_, count) => (count, None),
-                Start::Cluster(managers, workers) => (managers + workers, Some((managers, workers))),
-                Start::Many => (3 + many::workers(), Some((3, many::workers()))),
-            };
-            let bed = match *start {
-                Start::Earlier(release, _) => Bed::hosts_of(&release.program()?, hosts)?,
-                _ => Bed::hosts(hosts)?,
-            };
-            let formed = cluster.map_or(Ok(()), |(managers, workers)| bed.form(managers, workers));
-            let outcome = formed.and_then(|()| scenario(&bed));
-            if outcome.is_err() {
-                eprintln!("{}", bed.logs());
-            }
-            println!("    {:.1} s: {name}", began.elapsed().as_secs_f64());
-            let ended = bed.end();
-            outcome.and(ended)
-        });
+        let trial = trial((*name).to_owned(), *start, *scenario);
         let lacks_program = [
             (traefik::SCENARIO, "traefik"),
             (chart::SCENARIO, "helm"),
@@ -1180,5 +1184,13 @@ fn main() -> ExitCode {
         let lacks_something = lacks_something || lacks_nginx || earlier::lacks_program(name);
         trial.with_ignored_flag(!can_run || lacks_something || BEFORE_A_RELEASE.contains(name))
     });
-    libtest_mimic::run(&args, trials.collect()).exit_code()
+    let guides = guides::Guide::all().into_iter().map(|guide| {
+        let (name, is_ignored) = (
+            format!("the guide {} works as written", guide.page),
+            !can_run || !guide.can_run(),
+        );
+        trial(name, Start::Cluster(1, 2), move |bed| guide.works_as_written(bed))
+            .with_ignored_flag(is_ignored)
+    });
+    libtest_mimic::run(&args, trials.chain(guides).collect()).exit_code()
 }
