@@ -250,7 +250,13 @@ pub(crate) fn an_upgrade_stops_and_goes_on(bed: &Bed) -> Outcome {
     );
     let said = upgrade(&wrong, false, "h2: the login leads to h4")?;
     contains(&said, "h3: the login failed")?;
-    upgrade("--dry-run", true, "Order of the restarts: h4, ")?;
+    bed.ok(
+        1,
+        "service create -d --name db --replicas 0 --reserve-memory 16M web:v1",
+    )?;
+    let said = upgrade("--dry-run", true, "Order of the restarts: h4, ")?;
+    contains(&said, "Reserve memory for each service that matters: db")?;
+    bed.ok(1, "service rm db")?;
     equal("programs after the checks", programs(bed)?, installed.clone())?;
 
     let said = upgrade(

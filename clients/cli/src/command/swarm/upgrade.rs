@@ -4,6 +4,7 @@ mod host;
 mod interrupts;
 mod order;
 mod recovery;
+mod steps;
 mod versions;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -53,7 +54,7 @@ pub(crate) struct UpgradeArgs {
     /// Install this build of rswarm: one for another processor, or the release before, to go back until the state is converted [default: this program]
     #[arg(long, value_name = "FILE")]
     pub(super) program: Option<PathBuf>,
-    /// Check the cluster and the logins, show the order of the restarts, and change nothing
+    /// Check the cluster and the logins, show the steps that you must take and the order of the restarts, and change nothing
     #[arg(long)]
     dry_run: bool,
     /// Give up on a host that is not healthy this long after its restart
@@ -79,6 +80,10 @@ pub(super) async fn run(client: &Client, args: &UpgradeArgs) -> Result<(), Fail>
     let version = version(args.program.as_deref()).await;
     if let Some(version) = &version {
         check_version(client, version).await.map_err(unchanged)?;
+    }
+    // The steps come before the logins, so that they also reach users whose hosts have packages.
+    if !version.as_deref().is_some_and(versions::is_earlier) {
+        show_steps(client).await.map_err(unchanged)?;
     }
     check_trusted_proxies(client).await.map_err(unchanged)?;
     let mut chosen = BTreeSet::new();
@@ -140,16 +145,16 @@ pub(super) async fn run(client: &Client, args: &UpgradeArgs) -> Result<(), Fail>
     outcome?;
     interrupts
         .allow(conclude(client, chosen.len(), &version, args.timeout))
-        .await?;
-    // The upgrade has succeeded, also if the managers do not answer this question.
-    if stored == Level::PREVIOUS
-        && !client
-            .cluster()
-            .await
-            .is_ok_and(|cluster| cluster.level < Level::OURS)
-        && let Some(warning) = about_path_homes(services_with_homes(client).await.ok())
-    {
-        render::warn(&warning);
+        .await
+}
+
+/// Prints the steps that the user must take for the conversion of this cluster.
+async fn show_steps(client: &Client) -> Result<(), Fail> {
+    let (stored, nodes) = (client.cluster().await?.level, client.nodes(&[]).await?);
+    let services = client.services(&[]).await?;
+    let specs = Vec::from_iter(services.iter().map(|(service, ..)| &*service.spec));
+    for line in steps::lines(stored, &specs, nodes.len()) {
+        render::line(line);
     }
     Ok(())
 }
@@ -170,28 +175,6 @@ async fn check_trusted_proxies(client: &Client) -> Result<(), Fail> {
     Err(Fail::new(format!(
         "routes with allow will refuse the clients of the trusted proxies, unless these write X-Forwarded-For themselves. If they do, run `rswarm node update --label-add {label}=true NODE` for any node. Give a balancer that passes TCP --proxy-protocol instead, and the label the value false"
     )))
-}
-
-/// The services that could fail over until the conversion gave their host paths a home.
-async fn services_with_homes(client: &Client) -> Result<Vec<String>, Fail> {
-    let services = client.services(&[]).await?;
-    let tied = services.iter().map(|(service, ..)| service).filter(|service| {
-        service.spec.task.placement.bound_node().is_none()
-            && (service.path_homes.iter()).any(|home| home.is_settled() && home.share.is_empty())
-    });
-    Ok(tied.map(|service| service.spec.name.clone()).collect())
-}
-
-/// The warning about these services; `None` stands for unknown names.
-fn about_path_homes(names: Option<Vec<String>>) -> Option<String> {
-    let services = match names {
-        Some(names) if names.is_empty() => return None,
-        Some(names) => format!("these services ({:.1000})", names.join(", ")),
-        None => "services with host paths".to_owned(),
-    };
-    Some(format!(
-        "{services} now stay with the files in their paths, unless other nodes have the same network share. They no longer fail over, not even to a standby with failover auto, and neither do single replicas that read their paths. `rswarm volume ls --cluster` shows their nodes, and `rswarm service update --label-add rswarm.volume.scope=node SERVICE` lets one run anywhere again"
-    ))
 }
 
 /// Refuses a program that the hosts of this cluster cannot get one by one.
@@ -522,20 +505,4 @@ fn result(version: &str, stored: Level, members: &[Member]) -> Option<String> {
         }
     };
     Some(format!("the new program.\n{state}"))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_warning_about_paths_needs_no_answer_of_the_managers() {
-        assert_eq!(about_path_homes(Some(Vec::new())), None);
-        assert!(
-            about_path_homes(Some(vec!["db".into()]))
-                .unwrap()
-                .contains("(db)")
-        );
-        assert!(about_path_homes(None).unwrap().contains("failover auto"));
-    }
 }

@@ -19,10 +19,15 @@ fn level_of(version: &str) -> Option<Level> {
 fn below<'a>(level: Level, members: impl IntoIterator<Item = &'a Member>) -> Option<String> {
     let hosts = members.into_iter().map(|(node, _)| &node.description);
     let hosts = hosts.filter(|host| host.level < level);
-    let mut names = Vec::from_iter(hosts.map(|host| host.hostname.as_str()));
+    first_names(hosts.map(|host| host.hostname.as_str()), NAMED_MAX)
+}
+
+/// At `most` so many of the sorted `names`, and the number of the others; absent if there are none.
+pub(super) fn first_names<'a>(names: impl Iterator<Item = &'a str>, most: usize) -> Option<String> {
+    let mut names = Vec::from_iter(names);
     names.sort_unstable();
-    let more = names.len().saturating_sub(NAMED_MAX);
-    names.truncate(NAMED_MAX);
+    let more = names.len().saturating_sub(most);
+    names.truncate(most);
     let names = names.join(", ");
     match more {
         0 => (!names.is_empty()).then_some(names),
