@@ -26,6 +26,7 @@ pub(crate) use missing_files::note_start;
 pub(crate) use warned::note_warned;
 
 use crate::client::{Client, Fail};
+use crate::render::warning;
 use board::Board;
 use display::ProgressOutput;
 
@@ -163,9 +164,9 @@ async fn ask(
         }
         if outage >= OUTAGE_NOTED && !std::mem::replace(&mut has_warned, true) {
             let why = Fail::from(status).message;
-            output.warn(&format!(
-                "Warning: the change is stored, and this command waits for the leader's answer: {why}"
-            ));
+            output.warn(&warning(&format!(
+                "the change is stored, and this command waits for the leader's answer: {why}"
+            )));
         }
         sleep(RETRY_PAUSE).await;
     }

@@ -25,9 +25,14 @@ pub(crate) fn text(text: &str) {
     let _ = std::io::Write::write_all(&mut out, text.as_bytes());
 }
 
+/// The line of a warning, in Docker's form.
+pub(crate) fn warning(text: &str) -> String {
+    format!("WARNING: {text}")
+}
+
 /// Prints a warning to standard error.
 pub(crate) fn warn(text: &str) {
-    to_stderr(&format!("WARNING: {text}"));
+    to_stderr(&warning(text));
 }
 
 /// Prints a progress message to standard error.

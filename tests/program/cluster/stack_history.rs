@@ -71,7 +71,7 @@ pub(crate) fn a_stack_changes_goes_back_and_returns(bed: &Bed) -> Outcome {
     let specs = "service inspect --format '{{json .Spec}}' shop_web shop_db";
     let before = bed.ok(1, specs)?;
     let warnings = bed.types(1, "stack rm shop")?.err;
-    contains(&warnings, "Warning: Stack shop")?;
+    contains(&warnings, "WARNING: Stack shop")?;
     contains(&warnings, "rswarm stack rollback shop")?;
     equal(
         "secrets",

@@ -154,9 +154,7 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
             };
             if network.driver == "bridge" {
                 addresses.add_to(&mut network)?;
-                ignored
-                    .iter()
-                    .for_each(|w| render::progress(&format!("Warning: {w}")));
+                ignored.iter().for_each(|w| render::warn(w));
                 render::line(host::create(client, &network).await?);
                 return Ok(0);
             }
@@ -175,7 +173,7 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
                 .await?
                 .into_inner();
             let warnings = ignored.iter().chain(&reply.warnings);
-            warnings.for_each(|w| render::progress(&format!("Warning: {w}")));
+            warnings.for_each(|w| render::warn(w));
             render::line(reply.id);
         }
         Command::Ls(args) => {

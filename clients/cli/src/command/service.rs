@@ -152,10 +152,7 @@ pub(crate) async fn create(
         no_resolve_image,
     };
     let reply = client.control().create(request).await?.into_inner();
-    reply
-        .warnings
-        .iter()
-        .for_each(|w| render::progress(&format!("Warning: {w}")));
+    reply.warnings.iter().for_each(|w| render::warn(w));
     Ok(reply)
 }
 
@@ -242,10 +239,7 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
                     .await;
             }
             let reply = result?.into_inner();
-            reply
-                .warnings
-                .iter()
-                .for_each(|w| render::progress(&format!("Warning: {w}")));
+            reply.warnings.iter().for_each(|w| render::warn(w));
             args.budget.apply(client, &args.service).await?;
             render::line(&args.service);
             warn_of_ports(client, &new, std::slice::from_ref(&old)).await;

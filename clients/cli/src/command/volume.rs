@@ -161,7 +161,7 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
             };
             let reply = client.host().list_volumes(request).await?.into_inner();
             for warning in &reply.warnings {
-                render::progress(&format!("Warning: {warning}"));
+                render::warn(warning);
             }
             let rows: Vec<Value> = reply.volumes.iter().map(value).collect();
             render::list(&rows, &[("DRIVER", "Driver"), ("VOLUME NAME", "Name")], &args)?;

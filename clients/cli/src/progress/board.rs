@@ -12,7 +12,7 @@ use proto::shared_specs::SharedSpecs;
 use super::display::{BARS_MAX, Display, ProgressOutput, Summary};
 use super::followed::Followed;
 use super::missing_files;
-use crate::render::one_line;
+use crate::render::{one_line, warning};
 
 /// One of the services.
 struct Entry<'a> {
@@ -156,7 +156,7 @@ impl<'a> Board<'a> {
 
     fn warn_once(&mut self, text: &str) {
         if !text.is_empty() && self.warnings.insert(text.to_owned()) {
-            self.output.warn(&format!("Warning: {}", one_line(text)));
+            self.output.warn(&warning(&one_line(text)));
         }
     }
 

@@ -84,7 +84,7 @@ pub(crate) fn print_change(change: &StackChange) {
 
 fn print_reply(reply: &DeployStackReply) {
     for warning in &reply.warnings {
-        render::progress(&format!("Warning: {warning}"));
+        render::warn(warning);
     }
     reply.changes.iter().for_each(print_change);
 }
@@ -170,7 +170,7 @@ fn tell_the_unchanged(before: &Before, changes: &[StackChange]) {
         .filter(|name| !before.of_release.contains(name));
     let orphans: Vec<&str> = names.map(String::as_str).collect();
     if let Some(text) = stack::orphan_warning(&orphans, "--remove-orphans") {
-        render::progress(&format!("Warning: {text}"));
+        render::warn(&text);
     }
     if changes.iter().all(|change| change.change() == Change::Unchanged) {
         render::progress("Nothing has changed");

@@ -122,7 +122,7 @@ async fn plan(client: &Client, subject: Subject, survive: Option<String>) -> Res
         survive,
     };
     let plan = client.control().plan_stack(request).await?.into_inner();
-    (plan.warnings.iter()).for_each(|warning| render::progress(&format!("Warning: {warning}")));
+    (plan.warnings.iter()).for_each(|warning| render::warn(warning));
     Ok(plan)
 }
 

@@ -29,7 +29,7 @@ pub(crate) async fn send(client: &Client, request: RemoveStacksRequest) -> Resul
     let reply = client.control().remove_stacks(request).await?.into_inner();
     reply.changes.iter().for_each(print_change);
     for warning in &reply.warnings {
-        render::progress(&format!("Warning: {warning}"));
+        render::warn(warning);
     }
     Ok(())
 }

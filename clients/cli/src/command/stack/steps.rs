@@ -30,7 +30,7 @@ pub(super) async fn send(
         return Ok(ControlFlow::Continue(reply));
     }
     for warning in std::mem::take(&mut reply.warnings) {
-        render::progress(&format!("Warning: {warning}"));
+        render::warn(&warning);
     }
     // The answer to a repeated request may lack its revision.
     let is_own = |r: &DeployRecord| {

@@ -29,7 +29,7 @@ impl Messages for Terminal {
     }
 
     fn warn(&self, text: &str) {
-        render::progress(&format!("Warning: {text}"));
+        render::warn(text);
     }
 
     fn warn_of_cause(&self, text: &str, cause: &str) {
