@@ -2,11 +2,13 @@
 
 use clap::{Arg, Command};
 
+const KUBERNETES: &str = "Kubernetes and Helm";
+
 /// Each heading with the long names of its options.
 #[rustfmt::skip]
 const HEADINGS: &[(&str, &str)] = &[
     ("Project", "file compose-file compose project-name project-directory env-file profile strict expires parent"),
-    ("Kubernetes and Helm", "values set set-string set-file set-json set-literal reuse-values reset-then-reuse-values reset-values version repo username password devel plain-http skip host reach keep-secrets new-secrets"),
+    (KUBERNETES, "values set set-string set-file set-json set-literal reuse-values reset-then-reuse-values reset-values version repo username password devel plain-http skip host reach keep-secrets new-secrets"),
     ("Images", "build no-build pull resolve-image with-registry-auth"),
     ("Services", "prune force-recreate no-deps always-recreate-deps no-recreate no-start renew-anon-volumes scale stop-timeout ignore-budget"),
     ("After a refusal", "change-dialect change-origin open-route start-empty take-routes"),
@@ -14,12 +16,25 @@ const HEADINGS: &[(&str, &str)] = &[
     ("Waiting", "atomic detach foreground quiet timeout wait wait-timeout exit-code-from"),
 ];
 
+fn heading_of(option: &Arg) -> Option<&'static str> {
+    let has_it = |names: &str| names.split(' ').any(|name| option.get_long() == Some(name));
+    let found = HEADINGS.iter().find(|(_, names)| has_it(names));
+    found.map(|(heading, _)| *heading)
+}
+
 /// Gives an option of a deploy its heading.
 pub(super) fn under_heading(option: Arg) -> Arg {
-    let has_it = |names: &str| names.split(' ').any(|name| option.get_long() == Some(name));
-    match HEADINGS.iter().find(|(_, names)| has_it(names)) {
-        Some((heading, _)) => option.help_heading(*heading),
+    match heading_of(&option) {
+        Some(heading) => option.help_heading(heading),
         None => option,
+    }
+}
+
+/// Hides the options for manifests and charts in a command for Compose files. Scripts may still give them.
+pub(super) fn without_kubernetes(option: Arg) -> Arg {
+    match heading_of(&option) {
+        Some(KUBERNETES) => option.hide(true),
+        _ => option,
     }
 }
 
@@ -78,8 +93,14 @@ mod tests {
 
     #[test]
     fn the_options_of_releases_stay_without_being_offered() {
-        let (name, option) = ("down", "--new-secrets");
-        assert!(!command(name).render_help().to_string().contains(option));
-        assert!(command(name).try_get_matches_from([name, option]).is_ok());
+        for (name, option) in [("down", "--new-secrets"), ("migrate compose", "--plain-http")] {
+            assert!(!command(name).render_help().to_string().contains(option));
+            assert!(command(name).try_get_matches_from([name, option]).is_ok());
+        }
+    }
+
+    #[test]
+    fn a_build_names_its_own_share_of_the_cpus() {
+        assert!(command("build").render_help().to_string().contains("128]"));
     }
 }

@@ -190,7 +190,8 @@ pub(crate) struct SpecArgs {
     #[arg(long, value_name = "RATIO")]
     update_max_failure_ratio: Option<f64>,
     /// Order in which a task is updated: stop-first (stop the old task, then start the new one) or start-first [default: stop-first;
-    /// start-first for the only replica of a service with a route, if two of its tasks can run side by side]
+    /// start-first for the only replica of a service with a route or, outside Compose projects, a TCP port that all nodes publish, if two
+    /// of its tasks can run side by side]
     #[arg(long, value_name = "ORDER", value_parser = choice(ORDER), hide_possible_values = true)]
     update_order: Option<UpdateOrder>,
     /// Update only this number of tasks, then wait for `rswarm service promote` or `rswarm service abort`; 0: update all [default: 0]

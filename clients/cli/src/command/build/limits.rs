@@ -11,6 +11,7 @@ use crate::command::service_flags::parse_all;
 
 // Options for the resources of RUN steps. Each step has them for itself.
 #[derive(clap::Args, Default)]
+#[command(mut_arg("cpu_shares", |shares| shares.help("Set the share of the CPU time when the CPUs are busy, relative to containers, which have 1024 [default: 128]")))]
 pub(super) struct StepLimits {
     #[command(flatten)]
     resources: ResourceFlags,

@@ -14,6 +14,7 @@ use super::commands::quoted;
 use super::needs::ProjectNeeds;
 use super::ports::open_ports;
 use crate::client::{Client, Fail};
+use crate::command::help_headings;
 use crate::command::stack::terminal::Terminal;
 use crate::command::up::ProjectArgs;
 use crate::render;
@@ -27,6 +28,7 @@ struct DataRootArgs {
 }
 
 #[derive(clap::Args)]
+#[command(mut_args(help_headings::without_kubernetes))]
 pub(crate) struct MigrateComposeArgs {
     #[command(flatten)]
     project: ProjectArgs,
