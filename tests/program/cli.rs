@@ -234,3 +234,16 @@ fn the_binary_is_static() {
         "{text}"
     );
 }
+
+#[test]
+fn a_secret_that_is_too_large_is_refused_with_its_true_size() {
+    let dir = tempfile::tempdir().expect("a folder");
+    let file = dir.path().join("big");
+    std::fs::write(&file, vec![0; 600_000]).expect("written");
+    let out = rswarm(&["secret", "create", "big", &file.display().to_string()]);
+    let text = String::from_utf8_lossy(&out.stderr);
+    assert!(
+        text.contains("has 600000 bytes, but a secret can have at most 511999"),
+        "{text}"
+    );
+}

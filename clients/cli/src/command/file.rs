@@ -151,20 +151,30 @@ commands!(
 );
 
 fn read(kind: Kind, file: &str) -> Result<Vec<u8>, Fail> {
-    // Read at most one byte more than the limit. The manager then refuses the object as too large.
     let most = if kind == Kind::Secret {
         SECRET_MAX
     } else {
         CONFIG_MAX
-    } as u64
-        + 1;
+    } as u64;
     let mut data = Vec::new();
     if file == "-" {
-        std::io::stdin().lock().take(most).read_to_end(&mut data)?;
+        std::io::stdin().lock().take(most + 1).read_to_end(&mut data)?;
     } else {
         std::fs::File::open(file)
-            .and_then(|open| open.take(most).read_to_end(&mut data))
+            .and_then(|open| open.take(most + 1).read_to_end(&mut data))
             .map_err(|e| Fail::new(format!("read {file}: {e}")))?;
+    }
+    if data.len() as u64 > most {
+        // A pipe or a device has no size, and may never end.
+        let size = match std::fs::metadata(file) {
+            Ok(found) if file != "-" && found.len() > most => found.len().to_string(),
+            _ => format!("more than {most}"),
+        };
+        let source = if file == "-" { "standard input" } else { file };
+        return Err(Fail::new(format!(
+            "{source} has {size} bytes, but a {} can have at most {most}",
+            kind.word()
+        )));
     }
     Ok(data)
 }
