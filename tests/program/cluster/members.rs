@@ -13,7 +13,13 @@ pub(crate) fn promote_and_demote(bed: &Bed) -> Outcome {
     )?;
     bed.runs(1, "web", 5)?;
     let before = bed.all_containers("web")?;
-    bed.ok(1, "node promote h4 h5")?;
+    // Only the leader is sure to know each step at once.
+    let said = bed.types(bed.leader()?.number, "node promote h4 h5")?;
+    equal(
+        &said.all(),
+        (said.code, said.err.contains("4 managers")),
+        (Some(0), false),
+    )?;
     bed.settled(5, 0)?;
     // Each may be asked now, and the leader may go as well.
     bed.ok(5, "network create five")?;

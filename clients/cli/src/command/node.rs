@@ -177,13 +177,36 @@ async fn update_spec(
     Ok(node)
 }
 
+/// Warns about the state of the whole cluster only at the end, because the next node may change it, as with the number of managers.
 async fn set_role(client: &Client, nodes: &[String], role: NodeRole) -> Result<(), Fail> {
+    let mut of_cluster = Vec::new();
+    let result = set_each_role(client, nodes, role, &mut of_cluster).await;
+    of_cluster.iter().for_each(|w| render::warn(w));
+    result
+}
+
+/// `of_cluster` gets those warnings of the last change that `rswarm info` shows too.
+async fn set_each_role(
+    client: &Client,
+    nodes: &[String],
+    role: NodeRole,
+    of_cluster: &mut Vec<String>,
+) -> Result<(), Fail> {
     for name in nodes {
-        let before = update_spec(client, &resolve_self(client, name).await?, |spec| {
+        let reference = resolve_self(client, name).await?;
+        let edit = |spec: &mut NodeSpec| -> Result<(), Fail> {
             spec.role = role;
             Ok(())
-        })
-        .await?;
+        };
+        let (before, warnings) = client::nodes::update_spec(client, &reference, edit).await?;
+        if before.spec.role != role {
+            let info = client.control().get_info(GetInfoRequest {}).await;
+            let standing = info.map(|info| info.into_inner().warnings).unwrap_or_default();
+            let (lasting, of_node): (Vec<_>, Vec<_>) =
+                warnings.into_iter().partition(|w| standing.contains(w));
+            of_node.iter().for_each(|w| render::warn(w));
+            *of_cluster = lasting;
+        }
         render::line(match (before.spec.role == role, role) {
             (true, NodeRole::Manager) => format!("Node {name} is already a manager."),
             (true, NodeRole::Worker) => format!("Node {name} is already a worker."),
