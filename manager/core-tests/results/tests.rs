@@ -690,10 +690,7 @@ fn a_reader_gets_no_words_of_tasks() {
         &own,
         sim.now,
     );
-    assert_eq!(
-        seen.services[0].text,
-        "service web: its rollout is paused after a failure"
-    );
+    assert_eq!(seen.services[0].text, "service web: its rollout has failed");
 }
 
 /// Lets a node confirm its present assignments.

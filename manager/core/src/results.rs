@@ -181,11 +181,11 @@ fn of_way_back(stack: &Stack, record: &DeployRecord) -> (Outcome, String) {
             DeployResult::Succeeded => continue,
             DeployResult::Superseded if last != Some(&back.revision) => continue,
             DeployResult::Superseded => "was superseded by a later change",
-            DeployResult::Failed | DeployResult::Paused | DeployResult::RolledBack => {
-                "has not succeeded either"
-            }
+            DeployResult::Paused => "is paused",
+            DeployResult::Failed | DeployResult::RolledBack => "has failed too",
         };
-        return (Outcome::Failed, format!("the rollback {end} ({})", back.cause));
+        let why = format!("the rollback to the earlier version {end} ({})", back.cause);
+        return (Outcome::Failed, why);
     }
     (Outcome::RolledBack, String::new())
 }

@@ -186,6 +186,7 @@ fn an_atomic_deploy_goes_back_unless_its_database_has_changed(bed: &Bed) -> Outc
     write("1", "missing")?;
     let said = typed(bed, 1, &folder, "up --atomic --timeout 1m", 2)?;
     contains(&said, "returns to revision 3 (web web:v1)")?;
+    contains(&said, "of stack blog has failed (")?;
     runs_version(bed, "blog_web", "1")
 }
 

@@ -206,10 +206,11 @@ fn alone(state: &State, view: &ServiceView<'_>, patient_until: Timestamp, now: T
         ServiceStanding::Paused(u)
             if u.state == UpdateState::RollbackPaused && (u.timed_out || !u.failed_slots.is_empty()) =>
         {
-            ServiceResult::Failed("its rollback is paused after a failure")
+            ServiceResult::Failed("its rollback has failed")
         }
         ServiceStanding::Paused(u) if u.timed_out || is_paused_by_failure(service) => {
-            ServiceResult::Failed("its rollout is paused after a failure")
+            // The history keeps this text, so it must stay true after the pause.
+            ServiceResult::Failed("its rollout has failed")
         }
         ServiceStanding::Paused(_) => ServiceResult::Paused,
         ServiceStanding::Failed(fault) => ServiceResult::Failed(match fault {

@@ -340,13 +340,14 @@ fn of_fault(part: &Part<'_>, fault: ServiceFault<'_>) -> String {
 /// The stored result of a revision, if it has ended without a success.
 pub(super) fn of_record(stack: &Stack, record: &DeployRecord) -> Option<String> {
     let has_ended = !matches!(record.result, DeployResult::Running | DeployResult::Succeeded);
-    let (revision, result, cause) = (record.revision, record.result.as_str(), &record.cause);
-    has_ended.then(|| {
-        format!(
-            "revision {revision} of stack {} has ended as {result} ({cause})",
-            stack.name
-        )
-    })
+    let (revision, name, cause) = (record.revision, &stack.name, &record.cause);
+    // An atomic deploy counts as rolled back from the start of its way back, which may still fail.
+    let end = if record.result == DeployResult::Failed || !record.way_back.is_empty() {
+        "has failed".to_owned()
+    } else {
+        format!("has ended as {}", record.result.as_str())
+    };
+    has_ended.then(|| format!("revision {revision} of stack {name} {end} ({cause})"))
 }
 
 /// The versions of the ready tasks of the first services.
