@@ -262,6 +262,8 @@ fn a_later_failure_of_a_dependency_stops_nothing_but_a_new_start_waits() {
     assert_eq!(states(&sim, "web"), [TaskState::Ready]);
     let text = "waits for db: service_healthy, there is no such service";
     assert_eq!(why(&sim, "web").as_deref(), Some(text));
+    let reasons = shortfall::reasons(&sim.state, sim.web());
+    assert!(reasons.iter().any(|(_, why)| why.ends_with(text)), "{reasons:?}");
     // Dependencies use names, so a new service with the same name satisfies them.
     add(&mut sim, named_as("db", spec("a", 1)));
     sim.run(5);

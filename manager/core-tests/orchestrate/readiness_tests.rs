@@ -160,3 +160,18 @@ fn a_task_that_is_not_ready_is_neither_replaced_nor_counted() {
     assert_eq!(ids(sim.tasks("web")), ids(before.iter().collect()));
     assert_eq!(sim.web().count(sim.tasks("web")), (1, 2));
 }
+
+#[test]
+fn a_task_that_runs_but_is_never_ready_is_named_so_at_the_deadline() {
+    let mut sim = Sim::new(2);
+    let mut spec = spec("a", 1);
+    spec.update.progress_deadline = Duration::from_secs(20);
+    sim.create(spec);
+    sim.update(image("unready"));
+    sim.run(60);
+    let message = &sim.web().update.as_ref().expect("one").message;
+    assert!(
+        message.contains("web.1 did not become ready within 20s"),
+        "{message}"
+    );
+}

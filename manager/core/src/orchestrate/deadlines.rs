@@ -189,6 +189,8 @@ pub(super) fn deadline_failure(
             .unwrap_or_else(|| task.status.state.as_str().into());
         let what = if ran(service, deadlines_from, config, tasks) {
             "does not stay up after"
+        } else if task.status.state == TaskState::Starting {
+            "did not become ready within"
         } else {
             "did not run within"
         };

@@ -9,7 +9,7 @@ use model::task_state::{DesiredState, TaskState};
 use model::units::format_duration;
 
 use super::restart::{Restart, ended_by_itself, is_tried_again, restart_after};
-use super::{by_slot, lost, node, slot_order, waits};
+use super::{by_slot, dependencies, lost, node, slot_order, waits};
 use crate::schedule::explain::TASKS_MAX;
 use crate::state::State;
 use crate::state::volumes::{host_name, node_argument};
@@ -168,6 +168,17 @@ fn of_slot(
         && slot_order::awaited(&by_slot(state, service.id)) < Some(live.slot)
     {
         format!("the task on {host} starts when all lower slots are ready")
+    } else if live.desired == DesiredState::Ready && live.status.state == TaskState::Ready {
+        let why = dependencies::task_waits(state, live);
+        let why = why
+            .as_deref()
+            .unwrap_or("it waits for its turn in a rollout or a move");
+        format!("the new task on {host} is prepared: {why}")
+    } else if live.status.state == TaskState::Ready {
+        format!(
+            "the task on {host} waits until that node starts it: {}",
+            show(live.status.quoted_message())
+        )
     } else {
         format!(
             "the task on {host} is {}: {}",
