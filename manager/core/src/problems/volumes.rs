@@ -150,8 +150,8 @@ fn of_pause(state: &State, condition: &VolumeCondition<'_>, out: &mut Findings) 
         protection.pause_limit(),
     );
     if is_protected && condition.details.pause > limit / 2 {
-        add(out, state, volume, K::PauseNearLimit, "is near the limit of its pause", INSPECT).because(&format!(
-            "the last pause took more than half of {}, and standbys and backups fail above that limit: raise max_pause, also on the other volumes of its service. Large files need no long pause in a subvolume of btrfs",
+        add(out, state, volume, K::PauseNearLimit, "freezes its tasks for almost too long", INSPECT).because(&format!(
+            "each sync and each backup freezes the tasks for a moment. The last such pause took more than half of max_pause ({}), and syncs and backups fail above that limit: raise max_pause, also on the other volumes of its service. Large files need no long pause in a subvolume of btrfs",
             format_duration(limit)
         ));
     } else if !condition.details.move_warning.is_empty() && !condition.details.is_lost {
@@ -160,7 +160,7 @@ fn of_pause(state: &State, condition: &VolumeCondition<'_>, out: &mut Findings) 
             state,
             volume,
             K::PauseNearLimit,
-            "needs longer pauses on its new node",
+            "freezes its tasks for longer on its new node",
             INSPECT,
         )
         .because(&condition.details.move_warning);

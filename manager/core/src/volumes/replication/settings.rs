@@ -1,10 +1,10 @@
 //! The settings of a group for standbys and backups, from the mounts of its services or from `volume update`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use model::Timestamp;
-use model::object::{Availability, NodeState, Volume, WorkKind};
+use model::object::{Availability, Node, NodeState, Volume, WorkKind};
 use model::spec::{BackupSpec, Failover, Mount, OnDisconnect, Protection, StandbySpec, VolumeScope};
 
 use super::group::Group;
@@ -74,6 +74,27 @@ pub(crate) fn unfenced(state: &State, name: &str, users: &[VolumeUser]) -> Optio
     ))
 }
 
+/// Why a node cannot run the users of a volume, as the end of a sentence about that node.
+fn why_unfit(state: &State, node: &Node, users: &[VolumeUser]) -> Option<String> {
+    let of_user = |user: &VolumeUser| {
+        let spec = &user.service.spec;
+        let constraints = &spec.task.placement.constraints;
+        if constraint::all_hold(node, constraints) {
+            is_kept_off(state, node, &user.service)
+                .then(|| format!("is a manager, and a token has deployed service {}", spec.name))
+        } else {
+            Some(format!(
+                "does not satisfy the constraints of service {} ({:.200})",
+                spec.name,
+                constraints.join(", ")
+            ))
+        }
+    };
+    let is_open = node.status.state != NodeState::Down && node.spec.availability == Availability::Active;
+    let closed = || (!is_open).then(|| "is down, drained or paused".to_owned());
+    users.iter().find_map(of_user).or_else(closed)
+}
+
 /// A warning if fewer nodes can run the users of a volume than its home and its standbys need, or if a host path keeps one of
 /// them from the standbys.
 pub(crate) fn few_nodes(
@@ -83,18 +104,20 @@ pub(crate) fn few_nodes(
     users: &[VolumeUser],
 ) -> Option<String> {
     let needed = protection.standby?.copies as usize + 1;
-    let fit = state.nodes().filter(|node| {
-        node.status.state != NodeState::Down
-            && node.spec.availability == Availability::Active
-            && (users.iter()).all(|user| {
-                constraint::all_hold(node, &user.service.spec.task.placement.constraints)
-                    && !is_kept_off(state, node, &user.service)
-            })
-    });
+    let fit = state
+        .nodes()
+        .filter(|node| why_unfit(state, node, users).is_none());
     let fit = fit.take(needed).count();
-    let few = (fit < needed).then(|| format!(
-        "volume {name} needs {needed} nodes for itself and its standbys, but its tasks can run on {fit}: copies are missing until more nodes are active and satisfy the constraints"
-    ));
+    let few = (fit < needed).then(|| {
+        // The text names no node, because each new text is a new warning.
+        let causes = BTreeSet::from_iter(state.nodes().filter_map(|node| why_unfit(state, node, users)));
+        let why = if causes.is_empty() {
+            "the cluster has no other node".to_owned()
+        } else {
+            format!("each other node {:.500}", Vec::from_iter(causes).join(", or "))
+        };
+        format!("volume {name} needs {needed} nodes for itself and its standbys, but its tasks can run on {fit}, because {why}: copies are missing until more nodes fit")
+    });
     let is_shared = |path: &String| {
         let mut sharing = state.nodes().filter_map(|node| node.description.share_at(path));
         sharing.nth(1).is_some()
