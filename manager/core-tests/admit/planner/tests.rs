@@ -593,12 +593,13 @@ fn a_deploy_and_an_update_get_the_same_verdict_in_both_dialects() {
                 .labels
                 .insert(START_EMPTY_LABEL.into(), label.into());
             let updated = update(&sim, stack.services[0].clone());
-            for verdict in [
-                updated,
-                deploy_stack(&sim.state, stack, false, sim.now, &mut sim.ids),
-            ] {
-                let way_on = format!("{START_EMPTY_LABEL}={volume},");
-                let found = verdict.err().map(|why| why.to_string().contains(&way_on));
+            let deployed = deploy_stack(&sim.state, stack, false, sim.now, &mut sim.ids);
+            for (verdict, has_option) in [(updated, false), (deployed, true)] {
+                let found = verdict.err().map(|why| why.to_string()).map(|why| {
+                    why.contains(&format!("{START_EMPTY_LABEL}={volume} "))
+                        && why.contains(&format!("-v 'shop_v:/from' -v '{volume}:/to'"))
+                        && why.contains("--start-empty") == has_option
+                });
                 assert_eq!(found, is_refused.then_some(true), "{reading:?} {volume} {label}");
             }
         }

@@ -90,19 +90,27 @@ impl EmptyStart {
     ) -> Self {
         let (state, target, mut kind) = (case.state, &was.mount.target, RefusalKind::Invalid);
         let way_on = if was.has_lost_its_node(state) {
-            "A host is a new node after a restore or a new join: check that the folder has the data, or copy it there with `rsync -a`, and add --change-origin"
+            "A host is a new node after a restore or a new join: check that the folder has the data, or copy it there with `rsync -a`, and add --change-origin".to_owned()
         } else if is_copied(case, was) {
-            "Run the command in the folder that has the data; or stop the service, and then copy the data with `rsync -a`. If the copy differs, cannot be read, or is on another host, add --change-origin"
+            "Run the command in the folder that has the data; or stop the service, and then copy the data with `rsync -a`. If the copy differs, cannot be read, or is on another host, add --change-origin".to_owned()
         } else if is.is_some_and(|is| is.is_silent() && Mount::may_become_folder(&is.name)) {
             kind = RefusalKind::InUse;
-            "No node has said whether that folder has files: try again when its node answers and its disk is mounted"
+            "No node has said whether that folder has files: try again when its node answers and its disk is mounted".to_owned()
         } else {
-            "Keep the earlier mount, name, path or image; or stop the service, and copy the data on its node: `rswarm run --rm -v OLD:/from -v NEW:/to busybox cp -a /from/. /to`"
+            let is_beside = |is: &&DataPlace<'_>| was.node.zip(is.node).is_none_or(|(old, new)| old == new);
+            let copy = is.filter(is_beside).map(|is| format!(
+                ".\n  To move the data, stop the service, and run on its node: `rswarm run --rm -v '{}:/from' -v '{}:/to' busybox cp -a /from/. /to`",
+                was.name, is.name
+            ));
+            format!(
+                "To use the data where it is, keep the earlier mount, name, path or image{}",
+                copy.unwrap_or_default()
+            )
         };
         Self {
             place: is.map_or(target, |is| &is.name).clone(),
             harm: format!(
-                "service {} has its data in {}, and {} would start with {} instead. {way_on}",
+                "service {} has its data in {}, and {} would start with {} instead.\n  {way_on}",
                 was.service.name,
                 was.describe(state),
                 new.one_off_of().unwrap_or(&new.name),
@@ -124,10 +132,23 @@ impl EmptyStart {
             let list = spec.labels.get(START_EMPTY_LABEL);
             list.is_some_and(|list| list.split(',').any(|own| own.trim() == place))
         };
-        let is_refused = case.goes_back || !names_it(new) || earlier.into_iter().flatten().any(names_it);
-        is_refused.then(|| Refusal::new(kind, format!(
-            "{harm}. --start-empty starts without the data, and leaves it where it is; if your command lacks that option, add the service label {START_EMPTY_LABEL}={place}, by --label-add or in deploy.labels. The label counts only in the change that adds it"
-        )))
+        let had_label = earlier.into_iter().flatten().any(names_it);
+        let is_refused = case.goes_back || !names_it(new) || had_label;
+        let label = format!("the service label {START_EMPTY_LABEL}={place} in the same change");
+        // A request without the name of a stack changes one service, and has no such option.
+        let consent = if case.request.name.is_empty() {
+            format!("{label} (--label-add, or deploy.labels in a file)")
+        } else {
+            format!("--start-empty, or {label}")
+        };
+        let used_up = if had_label {
+            ". A label from an earlier change does not count: remove it first"
+        } else {
+            ""
+        };
+        let text =
+            format!("{harm}.\n  To start without the data, which stays where it is, add {consent}{used_up}");
+        is_refused.then(|| Refusal::new(kind, text))
     }
 }
 
@@ -214,7 +235,7 @@ fn other_subpath(
     Some(EmptyStart {
         place: format!("{volume}{}", is.subpath().display()),
         harm: format!(
-            "service {} has the data of {target} in the folder {} of volume {volume}, and {} would start with its folder {} instead. Keep the earlier subpath; or stop the service, and move the files, after which this refusal still needs your consent",
+            "service {} has the data of {target} in the folder {} of volume {volume}, and {} would start with its folder {} instead.\n  Keep the earlier subpath; or stop the service, and move the files, after which this refusal still needs your consent",
             was.service.name,
             old.display(),
             is.service.name,
