@@ -72,7 +72,10 @@ impl<'a> Choice<'a> {
             } else {
                 (DELAY_FIRST, DELAY_MAX)
             };
-            self.complain(setback.failure.why.clone());
+            // A pull must fail while the home is away, and the managers name that cause.
+            if !(matches!(step, VolumeStep::Pull(_)) && self.group.is_home_away()) {
+                self.complain(setback.failure.why.clone());
+            }
             let delay = longest.min(first.saturating_mul(2u32.saturating_pow(setback.count - 1)));
             // A clock that went back must not prolong the delay.
             if setback.at <= self.now + DELAY_MAX && !self.is_due(setback.at + delay) {

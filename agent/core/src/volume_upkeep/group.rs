@@ -151,6 +151,11 @@ pub(super) fn common_time<'a>(
 }
 
 impl<'a> VolumeGroup<'a> {
+    /// Whether the managers have lost contact with the home.
+    pub(super) fn is_home_away(&self) -> bool {
+        self.members.iter().any(|member| member.duty.is_home_away)
+    }
+
     /// The time of the moments for a pause at `now`. It is later than all earlier moments and all work, also if a clock went back.
     pub fn moment_time(&self, now: Timestamp) -> Timestamp {
         let floor = |member: &GroupMember| {

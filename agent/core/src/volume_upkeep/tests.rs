@@ -451,6 +451,11 @@ fn a_home_renews_its_mirrors_when_they_are_due_and_free() {
         ("once", kept().copy(2, 95).moves(PEER, Copying).does(0), "Wait(Some("),
     ]);
     assert_eq!(kept().fails(false).report("b").problem, "broken");
+    for (is_home_away, wanted) in [(false, "broken"), (true, "")] {
+        let mut node = standby().fails(true);
+        (node.duties.iter_mut()).for_each(|duty| duty.is_home_away = is_home_away);
+        assert_eq!(node.report("a").problem, wanted, "a pull that fails");
+    }
     for (node, now, at) in [(home(), 100_000, 100_000), (home(), 1, WORK), (node(ME).sealed(2, 200), 100_000, 200_001)] {
         assert_eq!(node.group().moment_time(Timestamp(now)), Timestamp(at));
     }

@@ -102,12 +102,12 @@ pub(super) fn proof(group: &VolumeGroup) -> Option<VolumeStep> {
     let copies = group.those(|member| !group.is_home(member));
     let at = common_time(&copies, |member| Some(member.local.copy_moment()?.at))?;
     let step = VolumeStep::Prove(names(&copies), at);
-    (!is_home_away(group) || group.memory.proven.as_ref() != Some(&step)).then_some(step)
+    (!group.is_home_away() || group.memory.proven.as_ref() != Some(&step)).then_some(step)
 }
 
 /// The proof, if it is needed now.
 pub(super) fn due_proof(group: &VolumeGroup) -> Option<VolumeStep> {
-    proof(group).filter(|_| is_home_away(group))
+    proof(group).filter(|_| group.is_home_away())
 }
 
 /// The proof that a promoted node still needs before it takes its copies. No duty has asked for one if the old home is up.
@@ -123,8 +123,4 @@ pub(super) fn late_proof(group: &VolumeGroup) -> Option<VolumeStep> {
     let at = copies.first()?.local.copy_moment()?.at;
     let is_proven = matches!(&group.memory.proven, Some(VolumeStep::Prove(_, own)) if *own == at);
     (!is_proven).then(|| VolumeStep::Prove(names(&copies), at))
-}
-
-fn is_home_away(group: &VolumeGroup) -> bool {
-    group.members.iter().any(|member| member.duty.is_home_away)
 }
