@@ -58,8 +58,8 @@ pub(crate) struct Report {
     suspects: Vec<Problem>,
     /// How many of the warnings are about unset variables.
     unset: usize,
-    /// The paths and names of the variables that became blanks.
-    blanks: Vec<(String, String)>,
+    /// The positions, paths and names of the variables that became blanks.
+    blanks: Vec<(Position, String, String)>,
     /// The values whose variables could not be filled in.
     unfilled: Vec<Problem>,
 }
@@ -101,9 +101,13 @@ impl Report {
         }
     }
 
-    /// Adds a problem that makes the files unusable.
+    /// Adds a problem that makes the files unusable. It names a variable that became a blank in that value.
     pub(crate) fn problem(&mut self, at: Position, path: &str, message: impl Into<String>) {
-        let entry = self.entry(at, path, message.into());
+        let mut message = message.into();
+        if let Some((_, _, name)) = self.blanks.iter().find(|(place, _, _)| *place == at) {
+            message = format!("{message} (the variable {name} is not set)");
+        }
+        let entry = self.entry(at, path, message);
         let is_same = |p: &Problem| (&p.file, p.line, p.column) == (&entry.file, entry.line, entry.column);
         if !self.unfilled.iter().any(|p| is_same(p) && p.path == entry.path) {
             push(&mut self.problems, entry, 0);
@@ -126,7 +130,7 @@ impl Report {
     /// Warns about a variable without a value. These warnings have a bound of their own, so that they hide no others.
     pub(crate) fn unset(&mut self, at: Position, path: &str, name: &str) {
         if self.blanks.len() < BLANKS_MAX {
-            self.blanks.push((path.to_owned(), name.to_owned()));
+            self.blanks.push((at, path.to_owned(), name.to_owned()));
         }
         let entry = self.entry(at, path, unset_warning(name));
         let before = self.warnings.len();
@@ -138,7 +142,7 @@ impl Report {
 
     /// The names of the variables without a value.
     pub(crate) fn unset_variables(&self) -> BTreeSet<String> {
-        self.blanks.iter().map(|(_, name)| name.clone()).collect()
+        self.blanks.iter().map(|(_, _, name)| name.clone()).collect()
     }
 
     /// Adds a likely cause of problems. It stands before them, and is a warning if there are none.
@@ -151,7 +155,7 @@ impl Report {
     pub(crate) fn forget(&mut self, is_unwanted: impl Fn(&str) -> bool) {
         self.problems.retain(|p| !is_unwanted(&p.path));
         self.warnings.retain(|p| !is_unwanted(&p.path));
-        self.blanks.retain(|(path, _)| !is_unwanted(path));
+        self.blanks.retain(|(_, path, _)| !is_unwanted(path));
     }
 
     /// The warnings, or the problems if there are any.
@@ -195,6 +199,20 @@ fn push(all: &mut Vec<Problem>, entry: Problem, apart: usize) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_problem_names_the_unset_variable_of_its_value() {
+        let mut report = Report::new(vec!["a.yml".into()], Reading::Compose);
+        let at = |line| Position {
+            line,
+            ..Position::default()
+        };
+        report.unset(at(2), "tty", "TTY");
+        report.problem(at(2), "tty", "wrong");
+        report.problem(at(3), "init", "wrong");
+        assert_eq!(report.problems[0].message, "wrong (the variable TTY is not set)");
+        assert_eq!(report.problems[1].message, "wrong");
+    }
 
     #[test]
     fn the_list_is_bounded_and_has_no_repeats() {
