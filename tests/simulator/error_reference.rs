@@ -14,13 +14,25 @@ This page is generated from the program: do not edit it. [Troubleshooting](../op
 
 ## Exit codes
 
+Here the new task of `web` never passes its readiness check, so the rollout pauses at its deadline:
+
+```console
+h1# rswarm service update -q --ready-cmd false --update-deadline 8s web
+web
+Serving: web has no ready task
+Cause:   service web: update paused because web.1 did not become ready within 8s: not ready
+Next:    deploy a corrected version, or try again with `rswarm service resume web`, or go back with `rswarm service rollback web`
+h1# echo $?
+4
+```
+
 | code | meaning |
 |---|---|
 | 0 | success |
 | 1 | failure; the message names the reason |
 | 2 | the service was rolled back |
-| 3 | the rollout is paused |
-| 4 | the tasks did not run in time, or the work on a volume did not end in time |
+| 3 | the rollout is paused, because a task has failed or a user has paused it |
+| 4 | the tasks were not ready in time, also if the rollout has paused at its progress deadline; or the work on a volume did not end in time |
 | 5 | a preview shows changes, or a stack or the cluster would not survive the loss of a host |
 | 70 | the daemon ended because of an internal error |
 | 74 | the daemon cannot write the log of the cluster |
