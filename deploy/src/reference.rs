@@ -20,7 +20,11 @@ A file has two dialects. The column *value* describes Compose's dialect, which `
 uses, is the same unless the last column says otherwise. [The Compose reference](stacks/compose-projects.md) has the differences beyond single keys.
 
 A key that is *ignored* gives a warning. A key that is *refused* stops the deployment, with the reason and the place in the file. A key that is
-*not needed* is checked, and gives no warning.
+*not needed* is checked, and gives no warning. This command checks a file, and deploys nothing:
+
+```sh
+rswarm compose config --quiet
+```
 ";
 
 /// The type of a value in words, and the keys of the mapping that it may be.

@@ -14,6 +14,10 @@ const BEGIN: &str = "# Commands
 This page lists every command and option, as `rswarm COMMAND --help` does. It is generated from the program: do not edit it.
 
 Every command takes `-H, --socket PATH`: the socket of the daemon, or [the address of another host](../operate/contexts.md).
+
+```sh
+rswarm -H ssh://root@192.0.2.1 service ls
+```
 ";
 
 /// Text within a table: one line, without what would end its cell.
@@ -101,6 +105,13 @@ fn describe(command: &Command, path: &str, text: &mut String) {
         if !options.is_empty() {
             let _ = write!(text, "\n| option | meaning |\n|---|---|\n{}", options.concat());
         }
+        if let Some(closing) = command.get_after_long_help().or(command.get_after_help()) {
+            let closing = closing.to_string();
+            let _ = match closing.trim_end() {
+                lines if lines.contains('\n') => write!(text, "\n```text\n{lines}\n```\n"),
+                line => write!(text, "\n{line}\n"),
+            };
+        }
     }
     for command in below {
         describe(command, &path, text);
@@ -131,4 +142,56 @@ fn the_reference_lists_every_command_and_option() {
         known == text,
         "{PAGE} is out of date: UPDATE=1 cargo test -p rswarm --bin rswarm reference"
     );
+}
+
+/// The arguments of each command of rswarm in the blocks of a page, up to a pipe or a redirection.
+fn commands_in(page: &str) -> Vec<Vec<String>> {
+    let blocks = page.split("\n```").skip(1).step_by(2);
+    let text = Vec::from_iter(blocks).concat().replace("\\\n", " ");
+    let commands = text.lines().filter_map(|line| {
+        let prompted = line
+            .split_once("# ")
+            .filter(|(host, _)| !host.contains(' ') && !host.is_empty());
+        let words = shlex::split(
+            prompted
+                .map_or(line, |(_, command)| command)
+                .strip_prefix("rswarm ")?,
+        )?;
+        let is_of_shell = |word: &String| {
+            word.starts_with(['|', '<', '>', '&', '…']) || word.starts_with("2>") || word.contains("$(")
+        };
+        Some(Vec::from_iter(
+            words.into_iter().take_while(|word| !is_of_shell(word)),
+        ))
+    });
+    commands.collect()
+}
+
+/// Values are not judged, because examples have placeholders.
+#[test]
+fn the_examples_of_the_manual_name_commands_and_options_that_exist() {
+    use clap::error::ErrorKind::{InvalidSubcommand, UnknownArgument};
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+    let (mut paths, mut program) = (
+        vec![root.join("README.md"), root.join("docs")],
+        crate::Cli::command(),
+    );
+    let (mut count, mut problems) = (0, Vec::new());
+    while let Some(path) = paths.pop() {
+        if path.is_dir() {
+            paths.extend(path.read_dir().unwrap().map(|entry| entry.unwrap().path()));
+        } else if path.extension().is_some_and(|end| end == "md") {
+            for words in commands_in(&std::fs::read_to_string(&path).unwrap()) {
+                count += 1;
+                let all = std::iter::once("rswarm").chain(words.iter().map(String::as_str));
+                if let Err(error) = program.try_get_matches_from_mut(all)
+                    && matches!(error.kind(), InvalidSubcommand | UnknownArgument)
+                {
+                    problems.push(format!("{}: rswarm {}", path.display(), words.join(" ")));
+                }
+            }
+        }
+    }
+    assert!(count > 200, "only {count} commands were found");
+    assert!(problems.is_empty(), "{problems:#?}");
 }
