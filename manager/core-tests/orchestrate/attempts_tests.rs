@@ -539,6 +539,26 @@ fn during_a_migration_the_old_version_restarts_and_the_new_one_never_starts() {
 }
 
 #[test]
+fn the_next_migration_does_not_release_the_version_of_a_failed_one() {
+    for mode in &MODES {
+        let files = |job, app| {
+            let mut all = shop(mode, ["db", job, app]);
+            all[2].mode = ServiceMode::Replicated { replicas: 3 };
+            all
+        };
+        let mut sim = deployed(&files("1", "bad"));
+        end(&mut sim, (JOB, 1), TaskState::Failed);
+        deploy(&mut sim, &files("2", "good"));
+        end(&mut sim, (JOB, 1), TaskState::Complete);
+        for _ in 0..40 {
+            sim.run(1);
+            assert!(!images(&sim, "shop_app").contains(&"bad"), "{mode:?}");
+        }
+        assert_eq!(images(&sim, "shop_app"), ["good"; 3], "{mode:?}");
+    }
+}
+
+#[test]
 fn a_renamed_migration_waits_for_the_attempt_under_its_earlier_name() {
     for mode in &MODES {
         let mut all = shop(mode, ["db", "1", "app"]);

@@ -35,11 +35,26 @@ pub(super) fn task_is_blocked(scratch: &mut Scratch, id: ServiceId, spec: &TaskS
     if spec.depends_on.is_empty() {
         return false;
     }
+    if is_superseded(scratch, id, spec) {
+        return true;
+    }
     let why = match running(scratch, id) {
         Some(task) => Ok(vec![Key::Task(task.id)]),
         None => check_start(scratch, id, spec),
     };
     is_blocked(scratch, why)
+}
+
+/// Whether a spec awaits a migration, has never run, and was replaced by another. The next migration is not its own, so only the
+/// rollout may give its slots a running task.
+fn is_superseded(state: &State, id: ServiceId, spec: &TaskSpec) -> bool {
+    (spec.depends_on.iter()).any(|on| on.condition == DependencyCondition::Completed)
+        && state.service(id).is_some_and(|service| {
+            service.job.is_none()
+                && service.is_between_specs()
+                && !service.spec.task.runs_like(spec)
+                && !has_run(state, service, spec)
+        })
 }
 
 /// Why a job begins no attempt, even beside its other tasks: it is dropped, an outdated attempt or a former migration still runs, or
@@ -283,6 +298,14 @@ pub fn task_waits(state: &State, task: &Task) -> Option<String> {
     }
     if let Some(why) = next_attempt_waits(state, task.service, &task.spec) {
         return Some(why);
+    }
+    if is_superseded(state, task.service, &task.spec) {
+        let why = state
+            .service(task.service)
+            .and_then(|own| rollout_waits(state, own));
+        return why.or_else(|| {
+            Some("its version has never run, so it waits for the rollout of the next one".into())
+        });
     }
     if task.spec.depends_on.is_empty() || running(state, task.service).is_some() {
         return None;
