@@ -15,10 +15,14 @@ pub(crate) struct OldState(Arc<OnceLock<HeaderValue>>);
 
 impl OldState {
     /// Returns `None` unless the request is a list or an inspection. A change must not be decided from an old state.
+    ///
+    /// The command `docker` gets none either: it hides the warning, and would report that a stack which it cannot see is removed.
     pub(crate) fn for_request<B>(request: &Request<B>) -> Option<Self> {
         let words: Vec<&str> = request.uri().path().trim_matches('/').split('/').collect();
         let shows = matches!(words[..], [kind] | [kind, _] if KINDS.contains(&kind));
-        (shows && request.method() == Method::GET).then(Self::default)
+        let client = request.headers().get(header::USER_AGENT);
+        let is_command = client.is_some_and(|name| name.as_bytes().starts_with(b"Docker-Client/"));
+        (shows && !is_command && request.method() == Method::GET).then(Self::default)
     }
 
     /// Keeps the warning of a reply.

@@ -284,6 +284,7 @@ async fn without_a_quorum_lists_are_marked_as_old_and_changes_are_refused() {
     for (method, path, expected) in [
         ("GET", "/v1.24/services", marked),
         ("GET", "/tasks", marked),
+        ("GET", "/services?by=docker", (503, None)),
         ("GET", "/secrets", marked),
         ("GET", "/plugins", (200, None)),
         ("GET", "/swarm", (503, None)),
@@ -291,7 +292,13 @@ async fn without_a_quorum_lists_are_marked_as_old_and_changes_are_refused() {
         ("DELETE", "/services/web", (503, None)),
     ] {
         let services = Services::new(Routes::from(Router::new().fallback(without_quorum)));
-        let request = Request::builder().method(method).uri(path).body(Body::empty());
+        let client = if path.ends_with("docker") {
+            "Docker-Client/28.5.2 (linux)"
+        } else {
+            "Traefik"
+        };
+        let request = Request::builder().method(method).uri(path);
+        let request = request.header(header::USER_AGENT, client).body(Body::empty());
         let (daemon, request) = (
             Daemon::inside(services, None),
             request.expect("the request is valid"),
