@@ -62,6 +62,26 @@ impl LinePrefixes {
         }
     }
 
+    /// Compose's line about the end of a container, if `task` has ended since it was last seen, or else after `since_ns`.
+    pub(crate) fn exit_of(&self, task: &Task, since_ns: Option<u64>) -> Option<String> {
+        let ended_at = task.ended_at.filter(|_| self.is_compose)?;
+        let is_new = match self.tasks.get(&task.id) {
+            Some(before) => before.ended_at.is_none(),
+            None => since_ns.is_some_and(|since| since / 1_000_000 <= ended_at.0),
+        };
+        let code = task.status.container.as_ref()?.exit_code.filter(|_| is_new)?;
+        Some(format!("{} exited with code {code}", self.name_in_project(task)?))
+    }
+
+    /// The name that Compose gives a container in its logs, such as `web-1`.
+    fn name_in_project(&self, task: &Task) -> Option<String> {
+        let key = self.keys.get(&task.service)?;
+        Some(match task.slot {
+            SlotKey::Replica(slot) => format!("{key}-{slot}"),
+            SlotKey::Node(node) => format!("{key}-{}", self.nodes.get(&node).map_or("", String::as_str)),
+        })
+    }
+
     /// Returns the prefix in Docker's format: `web.1.<id>@host    | `.
     fn prefix(&self, task: &str) -> String {
         let known = task.parse::<TaskId>().ok().and_then(|id| self.tasks.get(&id));
@@ -79,11 +99,7 @@ impl LinePrefixes {
         if self.raw {
             return details;
         }
-        if let Some((known, key)) = known.zip(service.and_then(|id| self.keys.get(&id))) {
-            let name = match known.slot {
-                SlotKey::Replica(slot) => format!("{key}-{slot}"),
-                SlotKey::Node(node) => format!("{key}-{}", self.nodes.get(&node).map_or("", String::as_str)),
-            };
+        if let Some(name) = known.and_then(|known| self.name_in_project(known)) {
             let width = self.keys.values().map(String::len).max().unwrap_or(0) + "-1".len();
             return format!("{name:width$}  | ");
         }

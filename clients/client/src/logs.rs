@@ -1,6 +1,7 @@
 //! Follows the logs of services on all nodes. `plan` decides which streams are open, and this module reads them.
 
 mod plan;
+mod replaced;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -20,6 +21,7 @@ use tonic::Status;
 
 use crate::calls::{CallError, Client, Host};
 use plan::{Action, LogStreamPlan, NodeView, TaskView};
+use replaced::ReplacedLogs;
 
 /// Maximum number of lines of one node that wait for a slow reader, or for earlier lines of other nodes. A line has at most 16 KiB.
 const WAITING_LINES_MAX: usize = 32;
@@ -202,9 +204,13 @@ impl<E: CallError> Follower<E> {
         Ok(follower)
     }
 
-    /// Leaves out the logs of replicas that a scaling has removed.
-    pub fn hide_removed_replicas(&mut self) {
-        self.plan.hide_removed_replicas();
+    /// Leaves out the logs of containers that a scaling has removed or a deploy has replaced. Call it before [`Self::next`].
+    pub fn hide_removed_containers(&mut self) {
+        let tasks = self.news.iter().filter_map(|item| match item {
+            LogItem::Task(task) => Some(&**task),
+            _ => None,
+        });
+        self.plan.hide_removed_containers(ReplacedLogs::among(tasks));
     }
 
     /// Lets the logs end with those of the known tasks, once `signal` is true. No line of these tasks is left out.

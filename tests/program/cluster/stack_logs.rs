@@ -91,5 +91,18 @@ volumes: {data: {}}
     let compose = format!("compose -p shop -f {}", file.display());
     bed.ok(1, &format!("{compose} up --detach"))?;
     let said = bed.ok(1, &format!("{compose} logs -f --no-log-prefix migrate"))?;
-    equal("the lines", said.as_str(), "first\nsecond\n")
+    equal("the lines", said.as_str(), "first\nsecond\n")?;
+    bed.ok(1, &format!("{compose} up --detach --force-recreate migrate"))?;
+    let said = bed.ok(1, &format!("{compose} logs -f --no-log-prefix migrate"))?;
+    equal("the lines of the new container", said.as_str(), "second\n")?;
+
+    std::fs::write(
+        &file,
+        "services: {job: {image: 'web:v1', command: [sh, -c, 'sleep 2; exit 2']}}",
+    )?;
+    let said = bed.types(
+        1,
+        &format!("compose -p other -f {} up --foreground", file.display()),
+    )?;
+    crate::bed::contains(&said.all(), "job-1 exited with code 2")
 }

@@ -408,7 +408,7 @@ impl ShownLog {
         let mut follower =
             Follower::open(&client.on_one_connection(), &self.subjects, request, SORTED).await?;
         if self.prefixes.is_compose {
-            follower.hide_removed_replicas();
+            follower.hide_removed_containers();
         }
         if let Some(end) = &self.end {
             follower.close_at(end.clone());
@@ -559,6 +559,7 @@ async fn show(
             merge.end(index as u64);
             continue;
         };
+        let tells_exits = which.follow && logs[index].container.is_empty();
         let prefixes = &mut logs[index].prefixes;
         match item {
             LogItem::Line(_, entry) => {
@@ -576,6 +577,10 @@ async fn show(
                 prefixes.cache.clear();
             }
             LogItem::Task(task) => {
+                if let Some(exit) = prefixes.exit_of(&task, which.since).filter(|_| tells_exits) {
+                    out.flush();
+                    render::progress(&exit);
+                }
                 prefixes.tasks.insert(task.id, task);
                 prefixes.cache.clear();
             }

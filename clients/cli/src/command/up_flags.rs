@@ -145,7 +145,11 @@ impl UpFlags {
                 "this command does not wait for the end of a service: `rswarm compose up --exit-code-from SERVICE` does",
             ),
             (
-                self.attach_dependencies || !self.logs.attach.is_empty(),
+                self.attach_dependencies,
+                "--attach-dependencies is not supported: name each service with --attach, or run `rswarm compose logs -f`",
+            ),
+            (
+                !self.logs.attach.is_empty(),
                 "up shows logs only with --foreground: add it, and name each service with --attach, or run `rswarm compose logs -f` after it",
             ),
             (

@@ -7,6 +7,8 @@ use model::{NodeId, TaskId};
 use proto::host::{LogEntry, LogsRequest};
 use tonic::Status;
 
+use super::replaced::ReplacedLogs;
+
 /// Pause before a new stream to a node whose last stream has ended, in milliseconds.
 const RETRY_MS: u64 = 1000;
 /// Maximum number of task names in one warning.
@@ -95,8 +97,10 @@ pub(super) struct LogStreamPlan {
     closed: bool,
     /// The time after which no new lines are awaited.
     end_ms: Option<u64>,
-    /// The kept logs whose replica has no task any more; absent: such logs are shown.
+    /// The logs of containers that exist no more; absent: such logs are shown.
     hidden: Option<BTreeSet<TaskId>>,
+    /// Names of the replicas whose kept logs are all hidden.
+    renewed_replicas: BTreeSet<String>,
 }
 
 impl LogStreamPlan {
@@ -116,6 +120,7 @@ impl LogStreamPlan {
             closed: false,
             end_ms: None,
             hidden: None,
+            renewed_replicas: BTreeSet::new(),
         }
     }
 
@@ -124,9 +129,11 @@ impl LogStreamPlan {
         self.end_ms = Some(end_ms);
     }
 
-    /// Leaves out the logs of replicas that have no task any more. A service without any task, such as a sleeping one, shows all.
-    pub(super) fn hide_removed_replicas(&mut self) {
-        self.hidden = Some(BTreeSet::new());
+    /// Leaves out the `replaced` logs, and those of replicas that have no task any more. A service without any task, such as a sleeping
+    /// one, shows all.
+    pub(super) fn hide_removed_containers(&mut self, replaced: ReplacedLogs) {
+        self.finished.extend(&replaced.tasks);
+        (self.hidden, self.renewed_replicas) = (Some(replaced.tasks), replaced.replicas);
     }
 
     /// The companion whose logs are read; empty for the first container.
@@ -196,7 +203,8 @@ impl LogStreamPlan {
             if let Some(hidden) = &mut self.hidden
                 && let Some(service) = service_in(&entry.task_name)
                 && (self.tasks.values()).any(|task| service_in(&task.name) == Some(service))
-                && self.tasks.values().all(|task| task.name != entry.task_name)
+                && (self.renewed_replicas.contains(&entry.task_name)
+                    || self.tasks.values().all(|task| task.name != entry.task_name))
             {
                 hidden.insert(id);
             }
@@ -723,7 +731,7 @@ mod tests {
     fn only_the_kept_logs_of_removed_replicas_are_hidden() {
         let mut plan = plan(false);
         plan.query.kept_of = vec!["service".into()];
-        plan.hide_removed_replicas();
+        plan.hide_removed_containers(ReplacedLogs::default());
         plan.next_actions(0);
         for (id, name, is_shown) in [
             (1, "web.11", true),
