@@ -50,6 +50,13 @@ fn receivers(
 pub(crate) fn only_listeners_get_datagrams(bed: &Bed) -> Outcome {
     let pids = |name| Ok::<_, Failed>(BTreeSet::from_iter(bed.all_containers(name)?.into_values()));
     bed.ok(1, "network create -d overlay back")?;
+    let of_host = "--publish published=5354,target=53,protocol=udp,mode=host";
+    bed.ok(
+        1,
+        &format!("service create -q --name own --update-monitor 0s {of_host} web:v1"),
+    )?;
+    // The name server of rswarm leaves the port to this task too.
+    listen_in(pids("own")?.pop_first().ok_or("no container")?)?;
     bed.ok(1, SERVICE)?;
     bed.ok(
         1,

@@ -371,13 +371,12 @@ impl TaskNetwork {
         }
         let (config, frees_dns_port) = {
             let set = &self.inputs.lock().set;
-            let published = set
-                .services
-                .get(&task.service)
-                .into_iter()
-                .flat_map(|service| &service.ports);
+            let service = set.services.get(&task.service);
+            let published = service.iter().flat_map(|own| &own.ports).chain(&task.host_ports);
+            let declared = service.iter().flat_map(|own| &own.access.declared_ports);
             let ports = published
                 .map(|port| (port.protocol, port.target))
+                .chain(declared.map(|port| (port.protocol, port.number)))
                 .chain(exposed.iter().copied());
             (endpoint(task, set), has_name_server(ports))
         };
