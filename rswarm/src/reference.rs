@@ -147,7 +147,7 @@ fn the_reference_lists_every_command_and_option() {
 /// The arguments of each command of rswarm in the blocks of a page, up to a pipe or a redirection.
 fn commands_in(page: &str) -> Vec<Vec<String>> {
     let blocks = page.split("\n```").skip(1).step_by(2);
-    let text = Vec::from_iter(blocks).concat().replace("\\\n", " ");
+    let text = Vec::from_iter(blocks).join("\n").replace("\\\n", " ");
     let commands = text.lines().filter_map(|line| {
         let prompted = line
             .split_once("# ")

@@ -155,7 +155,7 @@ fn a_deploy_warns_once_about_effects_that_the_file_does_not_show() {
         (
             vec![service("a", &["data standby.copies=2"])],
             Some(
-                "needs 3 nodes for itself and its standbys, but its tasks can run on 2, because the cluster has no other",
+                "needs 3 nodes for itself and its standbys, but its tasks can run on 2, because each other node is down, drained",
             ),
         ),
         (
