@@ -32,7 +32,7 @@ const LOOKS: [&str; 14] = [
 /// Text that differs between two runs: ages, IDs, addresses, times, and measured figures.
 static VARYING: LazyLock<Regex> = LazyLock::new(|| {
     let kinds = [
-        r"(Less than a|About an?|\d+) (second|minute|hour|day)s?\b",
+        r"([Ll]ess than a|[Aa]bout an?|\d+) (second|minute|hour|day)s?\b",
         r"\b([a-z0-9]{25}|[a-f0-9]{64}|[a-f0-9]{12}|[a-z0-9]{12})\b",
         r"\b\d+(\.\d+){3}\b",
         r"\b\d{4}-\d\d-\d\d([T ]\d\d:\d\d[\d:.]*Z?)?|\b\d\d:\d\d(:[\d.]+)?",
@@ -172,6 +172,9 @@ impl<'a> Reader<'a> {
         let first = block.first().copied().unwrap_or_default();
         if let Some(name) = first.strip_prefix("# ").filter(|name| !name.contains(' ')) {
             let path = self.folder.join(name);
+            if name.contains("..") || !path.starts_with(self.bed.hosts.dir()) {
+                return fail(format!("the file {name} is outside the folder of the test"));
+            }
             let mut file = fs::File::options().create(true).append(true).open(path)?;
             return Ok(writeln!(file, "{}", block.join("\n"))?);
         }

@@ -231,6 +231,9 @@ async fn drain(
     if wait && !wait_until_empty(client, &node, timeout).await? {
         return Ok(TIMED_OUT);
     }
+    if wait {
+        render::progress(&format!("{}: no task is left", node.description.hostname));
+    }
     render::line(name);
     Ok(0)
 }
@@ -282,7 +285,7 @@ async fn wait_until_empty(client: &Client, node: &Node, timeout: Option<Duration
                 return Ok(false);
             }
             render::progress(&format!(
-                "{host} is drained, but {text} still run there after {limit}: rswarm service why SERVICE says why, \
+                "{host} is not empty after {limit}, and has {text} left. The drain goes on: rswarm service why SERVICE says why, \
                  and rswarm node drain --deadline ends the wait for it"
             ));
             return Ok(false);
