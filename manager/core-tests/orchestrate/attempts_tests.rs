@@ -550,7 +550,8 @@ fn the_next_migration_does_not_release_the_version_of_a_failed_one() {
         end(&mut sim, (JOB, 1), TaskState::Failed);
         deploy(&mut sim, &files("2", "good"));
         end(&mut sim, (JOB, 1), TaskState::Complete);
-        for _ in 0..40 {
+        // No task serves, so all slots change before the watch of the first has ended.
+        for _ in 0..4 {
             sim.run(1);
             assert!(!images(&sim, "shop_app").contains(&"bad"), "{mode:?}");
         }

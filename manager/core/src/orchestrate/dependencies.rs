@@ -45,13 +45,13 @@ pub(super) fn task_is_blocked(scratch: &mut Scratch, id: ServiceId, spec: &TaskS
     is_blocked(scratch, why)
 }
 
-/// Whether a spec awaits a migration, has never run, and was replaced by another. The next migration is not its own, so only the
-/// rollout may give its slots a running task.
-fn is_superseded(state: &State, id: ServiceId, spec: &TaskSpec) -> bool {
+/// Whether a spec awaits a migration, has not run, and is being replaced. The next migration is not its own, so only the rollout may
+/// give its slots a running task. A paused rollout holds nothing back, because the history of tasks may have forgotten a run.
+pub(super) fn is_superseded(state: &State, id: ServiceId, spec: &TaskSpec) -> bool {
     (spec.depends_on.iter()).any(|on| on.condition == DependencyCondition::Completed)
         && state.service(id).is_some_and(|service| {
             service.job.is_none()
-                && service.is_between_specs()
+                && is_rolling(service)
                 && !service.spec.task.runs_like(spec)
                 && !has_run(state, service, spec)
         })
@@ -303,9 +303,7 @@ pub fn task_waits(state: &State, task: &Task) -> Option<String> {
         let why = state
             .service(task.service)
             .and_then(|own| rollout_waits(state, own));
-        return why.or_else(|| {
-            Some("its version has never run, so it waits for the rollout of the next one".into())
-        });
+        return why.or_else(|| Some("it waits for the rollout, which replaces its version".into()));
     }
     if task.spec.depends_on.is_empty() || running(state, task.service).is_some() {
         return None;

@@ -698,13 +698,20 @@ fn begin(
     let canaries = (service.update.as_ref()).and_then(|u| canaries(u, config));
     let old = progress.iter().filter(|(_, p)| **p == SlotProgress::Old);
     // A task without a node serves no clients, so its slot changes at once. Otherwise the old spec could take free room
-    // from the new one.
+    // from the new one. So does a slot whose version may not start any more.
     let is_ordered = service.spec.slots.is_ordered();
+    let is_held_back = |task: &Task| {
+        task.desired == DesiredState::Ready && dependencies::is_superseded(scratch, service.id, &task.spec)
+    };
     let skips_turn = |tasks: &SlotTasks| {
         if is_ordered {
             slot_order::needs_repair(service, tasks)
         } else {
             has_no_place(tasks)
+                || tasks
+                    .iter()
+                    .rfind(|t| t.is_live())
+                    .is_some_and(|t| is_held_back(t))
         }
     };
     let (at_once, waiting): (Vec<SlotKey>, Vec<SlotKey>) =
