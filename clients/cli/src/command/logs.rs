@@ -134,6 +134,9 @@ pub(super) struct Which {
     /// Show the IDs of the node, service and task before each line
     #[arg(long)]
     details: bool,
+    /// A followed log also tells the exits since this time, in nanoseconds since 1970, and not only those that it sees.
+    #[arg(skip)]
+    exits_since: Option<u64>,
 }
 
 impl Which {
@@ -143,6 +146,7 @@ impl Which {
             timestamps,
             follow: true,
             since: Some(since_ns),
+            exits_since: Some(since_ns),
             ..Self::default()
         }
     }
@@ -577,7 +581,7 @@ async fn show(
                 prefixes.cache.clear();
             }
             LogItem::Task(task) => {
-                if let Some(exit) = prefixes.exit_of(&task, which.since).filter(|_| tells_exits) {
+                if let Some(exit) = prefixes.exit_of(&task, which.exits_since).filter(|_| tells_exits) {
                     out.flush();
                     render::progress(&exit);
                 }

@@ -15,7 +15,8 @@ pub(super) struct ReplacedLogs {
 }
 
 impl ReplacedLogs {
-    /// A present container has the newest started task of its replica, or one that has not ended, and the runs whose files it has.
+    /// The present containers of a replica are those that have not ended, and those of the version that has started last. Each also
+    /// has the runs whose files it continues.
     pub(super) fn among<'a>(tasks: impl IntoIterator<Item = &'a Task>) -> Self {
         let mut by_replica = BTreeMap::<String, BTreeMap<TaskId, &Task>>::new();
         for task in tasks.into_iter().filter(|task| task.spec.rules().keeps_files) {
@@ -24,17 +25,18 @@ impl ReplacedLogs {
         let mut replaced = Self::default();
         for (name, mut runs) in by_replica {
             let started = runs.values().filter(|task| task.has_started());
-            let newest = started.max_by_key(|task| task.fence).map(|task| task.fence);
-            let is_present = |task: &&&Task| Some(task.fence) >= newest || !task.status.state.is_terminal();
+            let version = started
+                .max_by_key(|task| task.fence)
+                .map(|task| task.spec_version);
+            let is_present = |task: &&&Task| {
+                version.is_none_or(|version| task.spec_version == version) || !task.status.state.is_terminal()
+            };
             let mut present = Vec::from_iter(runs.values().filter(is_present).map(|task| task.id));
-            let known = BTreeSet::from_iter(runs.keys().copied());
-            let mut has_forgotten_runs = false;
             while let Some(id) = present.pop() {
-                has_forgotten_runs |= !known.contains(&id);
                 present.extend(runs.remove(&id).and_then(|task| task.files_from));
             }
+            replaced.replicas.extend((!runs.is_empty()).then_some(name));
             replaced.tasks.extend(runs.into_keys());
-            replaced.replicas.extend((!has_forgotten_runs).then_some(name));
         }
         replaced
     }
@@ -52,34 +54,37 @@ mod tests {
 
     #[test]
     fn a_container_has_the_logs_of_its_restarts_and_not_those_of_its_predecessor() {
-        type Run = (u8, TaskState, Option<u8>);
-        let rows: [(&str, &[Run], &[u8], bool); 5] = [
-            ("replaced", &[(2, Shutdown, None), (3, Running, None)], &[2], true),
-            ("restarted", &[(2, Failed, None), (3, Failed, Some(2))], &[], true),
+        /// The number of a task, its version, its state, and the task whose files it has.
+        type Run = (u8, u64, TaskState, Option<u8>);
+        let rows: [(&str, [Run; 2], bool); 5] = [
+            ("replaced", [(2, 1, Shutdown, None), (3, 2, Running, None)], true),
             (
-                "restarted often",
-                &[(2, Failed, Some(1)), (3, Running, Some(2))],
-                &[],
+                "restarted",
+                [(2, 1, Shutdown, Some(1)), (3, 2, Running, Some(2))],
+                false,
+            ),
+            (
+                "two runs of a job",
+                [(2, 1, Failed, None), (3, 1, Failed, None)],
                 false,
             ),
             (
                 "the successor waits",
-                &[(2, Shutdown, None), (3, Ready, None)],
-                &[],
-                true,
+                [(2, 1, Shutdown, None), (3, 2, Ready, None)],
+                false,
             ),
             (
                 "the successor has failed",
-                &[(2, Running, None), (3, Failed, None)],
-                &[],
-                true,
+                [(2, 1, Running, None), (3, 2, Failed, None)],
+                false,
             ),
         ];
-        for (name, runs, hidden, hides_forgotten) in rows {
-            let tasks = Vec::from_iter(runs.iter().map(|(id, state, files_from)| {
+        for (name, runs, is_hidden) in rows {
+            let tasks = Vec::from_iter(runs.iter().map(|(id, version, state, files_from)| {
                 let mut task = Task {
                     id: TaskId((*id).into()),
                     fence: (*id).into(),
+                    spec_version: *version,
                     files_from: files_from.map(|id| TaskId(id.into())),
                     running_at: (*state != Ready).then_some(Timestamp(1)),
                     spec: Arc::new(TaskSpec {
@@ -92,9 +97,9 @@ mod tests {
                 task
             }));
             let replaced = ReplacedLogs::among(&tasks);
-            let hidden = BTreeSet::from_iter(hidden.iter().map(|id| TaskId((*id).into())));
+            let hidden = BTreeSet::from_iter(is_hidden.then_some(TaskId(2)));
             assert_eq!(replaced.tasks, hidden, "{name}");
-            assert_eq!(!replaced.replicas.is_empty(), hides_forgotten, "{name}");
+            assert_eq!(!replaced.replicas.is_empty(), is_hidden, "{name}");
         }
     }
 }

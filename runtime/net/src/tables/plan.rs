@@ -484,6 +484,11 @@ pub(crate) fn left_out_of_udp_ports(old: &Wanted, new: &Wanted) -> BTreeSet<IpAd
             left_out.extend(&BTreeSet::from_iter(before.iter().copied()) - &addresses(now));
         }
     }
+    // Flows are forgotten by address, so a backend keeps them while it serves another UDP port.
+    let udp_ports = new.ports.iter().filter(|(port, _)| port.0 == Protocol::Udp);
+    for address in udp_ports.flat_map(|(_, backends)| addresses(backends)) {
+        left_out.remove(&address);
+    }
     &left_out - &new.silent
 }
 
@@ -516,9 +521,14 @@ mod tests {
         for (protocol, left_out) in [(Protocol::Udp, vec![ip(3)]), (Protocol::Tcp, vec![])] {
             let mut old = wanted();
             old.ports = [((protocol, 53), vec![(ip(2), 53), (ip(3), 53)])].into();
-            let (mut published, mut narrowed) = (old.clone(), old.clone());
+            let (mut published, mut narrowed) = (old.clone(), wanted());
             published.ports = [((protocol, 53), vec![(ip(2), 53)])].into();
             narrowed.narrowed_ports = [((ip(9), protocol, 53), vec![(ip(2), 53)])].into();
+            let mut with_other_port = published.clone();
+            with_other_port
+                .ports
+                .insert((Protocol::Udp, 54), vec![(ip(3), 54)]);
+            assert!(left_out_of_udp_ports(&old, &with_other_port).is_empty());
             for new in [published, narrowed] {
                 assert_eq!(Vec::from_iter(left_out_of_udp_ports(&old, &new)), left_out);
                 assert!(left_out_of_udp_ports(&new, &new).is_empty());
