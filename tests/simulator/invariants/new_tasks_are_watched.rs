@@ -5,6 +5,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use model::object::{Object, Service, SlotKey, Task, UpdateState, UpdateStatus};
+use model::spec::DependencyCondition;
+use model::task_state::DesiredState;
 
 use super::Seen;
 use crate::sim::log::Source;
@@ -83,12 +85,21 @@ fn watched_slots(seen: &Seen<'_>, service: &Service, watch: Duration, deadline: 
         .count()
 }
 
+/// Whether a task waits behind a migration, and no task of its spec has started. Its slot serves nobody, and is replaced at once.
+fn awaits_release(seen: &Seen<'_>, task: &Task) -> bool {
+    let mut all = seen.before.tasks_of_service(task.service);
+    task.desired == DesiredState::Ready
+        && (task.spec.depends_on.iter()).any(|on| on.condition == DependencyCondition::Completed)
+        && !all.any(|t| t.spec == task.spec && t.running_at.is_some() && t.desired != DesiredState::Remove)
+}
+
 /// The number of slots in which the entry creates a new task beside an old one that has a node.
 fn begun_slots(seen: &Seen<'_>, service: &Service) -> usize {
     let old: BTreeSet<SlotKey> = (seen.before.tasks_of_service(service.id))
         .filter(|t| !is_up_to_date(service, t) && t.node.is_some())
         // An ordered member that was never ready, or has not been ready since its crash, is replaced at once.
         .filter(|t| t.running_at.is_some() || !service.spec.slots.is_ordered())
+        .filter(|t| !awaits_release(seen, t))
         .filter(|t| seen.after.task(t.id).is_some_and(|t| t.is_live()))
         .map(|t| t.slot)
         .collect();
