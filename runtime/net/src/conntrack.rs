@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::fs::File;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr};
+use std::num::NonZeroU16;
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
@@ -27,7 +28,7 @@ const FEW_REQUESTS: usize = 2;
 /// That pause, as a multiple of the time for the last read, and its limit.
 const PAUSE: u32 = 4;
 const PAUSE_MAX: Duration = Duration::from_millis(100);
-/// How long the flows to a UDP server stay after it was taken away. An answer without its flow does not reach the client.
+/// How long a UDP server that was taken away may answer before it is stopped. A program may end at once at its stop signal.
 const LAST_ANSWERS: Duration = Duration::from_millis(250);
 
 /// Receives the result after the conntrack thread has finished a request.
@@ -37,8 +38,8 @@ pub(crate) type Done = oneshot::Receiver<Result<(), NetError>>;
 enum Request {
     /// Removes tracked flows to these servers, so that the next packet of a client goes to another backend. A failure is logged.
     ForgetServers(BTreeSet<IpAddr>, Stale, oneshot::Sender<()>),
-    /// Holds back the requests that follow, and all of the same read, until this time.
-    WaitUntil(Instant),
+    /// The same for the UDP flows to servers that may still answer. Their answers go on reaching the clients.
+    KeepAnswers(BTreeSet<IpAddr>, oneshot::Sender<()>),
     /// Removes the tracked UDP flows to these ports of the host, if a flow has no answer yet or if one of these
     /// addresses has answered.
     ForgetPorts(
@@ -73,12 +74,20 @@ impl LostServers {
     }
 }
 
+/// The removals of flows to old backends.
+#[derive(Debug, Default)]
+struct OldFlows {
+    /// The last removal, until a caller has seen its end. Removals end in the order in which they began.
+    last: Mutex<Option<oneshot::Receiver<()>>>,
+    /// The end of [`LAST_ANSWERS`] for all old backends.
+    answers_until: Option<Instant>,
+}
+
 /// The tracked connections of one network namespace. All clones use the same conntrack thread.
 #[derive(Debug, Clone)]
 pub(crate) struct Conntrack {
     requests: mpsc::Sender<Request>,
-    /// The last removal of flows to old backends, until a caller has seen its end. Removals end in the order in which they began.
-    old_flows: Arc<ArcSwap<Mutex<Option<oneshot::Receiver<()>>>>>,
+    old_flows: Arc<ArcSwap<OldFlows>>,
 }
 
 impl Conntrack {
@@ -90,16 +99,12 @@ impl Conntrack {
             let opened = sys::enter(&namespace).and_then(|()| Socket::netfilter());
             drop(namespace);
             let Ok(mut socket) = opened else { return };
+            let mut zone = NonZeroU16::MIN;
             while let Ok(first) = queue.recv() {
                 let more = queue.try_iter().take(REQUESTS_MAX - 1);
                 let all: Vec<Request> = [first].into_iter().chain(more).collect();
-                for request in &all {
-                    if let Request::WaitUntil(time) = request {
-                        std::thread::sleep(time.saturating_duration_since(Instant::now()));
-                    }
-                }
                 let (began, is_busy) = (Instant::now(), all.len() > FEW_REQUESTS);
-                answer(&mut socket, all);
+                answer(&mut socket, all, &mut zone);
                 if is_busy {
                     std::thread::sleep((began.elapsed() * PAUSE).min(PAUSE_MAX));
                 }
@@ -113,29 +118,36 @@ impl Conntrack {
         })
     }
 
-    /// Asks the conntrack thread to remove the tracked UDP flows to these backends, after [`LAST_ANSWERS`] if they `may_answer`.
+    /// Asks the conntrack thread to remove the tracked UDP flows to these backends. If they `may_answer`, their answers still arrive.
     pub(crate) fn forget_backends(&self, backends: BTreeSet<IpAddr>, may_answer: bool) {
         if backends.is_empty() {
             return;
         }
-        if may_answer {
-            let _ = self
-                .requests
-                .send(Request::WaitUntil(Instant::now() + LAST_ANSWERS));
-        }
         let (done, result) = oneshot::channel();
-        let request = Request::ForgetServers(backends, Stale::Datagrams, done);
+        let (request, answers_until) = if may_answer {
+            let until = Instant::now() + LAST_ANSWERS;
+            (Request::KeepAnswers(backends, done), Some(until))
+        } else {
+            let request = Request::ForgetServers(backends, Stale::Datagrams, done);
+            (request, self.old_flows.load().answers_until)
+        };
         if self.requests.send(request).is_ok() {
-            self.old_flows.store(Arc::new(Mutex::new(Some(result))));
+            let last = Mutex::new(Some(result));
+            self.old_flows.store(Arc::new(OldFlows { last, answers_until }));
         }
     }
 
-    /// Waits for all earlier calls of [`Self::forget_backends`].
+    /// Waits for all earlier calls of [`Self::forget_backends`], and for the last answers of their backends.
     pub(crate) async fn wait_for_old_flows(&self) {
-        let mut last = self.old_flows.load_full().lock_owned().await;
+        let old = self.old_flows.load_full();
+        let mut last = old.last.lock().await;
         if let Some(done) = last.as_mut() {
             let _ = done.await;
             *last = None;
+        }
+        // A timer for a time that has passed still waits for the next tick.
+        if let Some(end) = old.answers_until.filter(|end| *end > Instant::now()) {
+            tokio::time::sleep_until(end.into()).await;
         }
     }
 
@@ -203,14 +215,16 @@ fn forget_without_read(socket: &mut Socket, requests: &mut [Request]) {
     }
 }
 
-/// Answers all these requests with at most one read of the kernel's table.
-fn answer(socket: &mut Socket, mut requests: Vec<Request>) {
+/// Answers all these requests with at most one read of the kernel's table. `zone` is the last one for [`conntrack::keep_answers`].
+fn answer(socket: &mut Socket, mut requests: Vec<Request>, zone: &mut NonZeroU16) {
     forget_without_read(socket, &mut requests);
     let servers: BTreeSet<IpAddr> = (requests.iter())
         .flat_map(|request| match request {
-            Request::ForgetServers(servers, ..) => servers.iter().copied().collect::<Vec<_>>(),
+            Request::ForgetServers(servers, ..) | Request::KeepAnswers(servers, _) => {
+                servers.iter().copied().collect::<Vec<_>>()
+            }
             Request::IsConnected(servers, _) => servers.clone(),
-            Request::ForgetPorts(..) | Request::WaitUntil(_) => Vec::new(),
+            Request::ForgetPorts(..) => Vec::new(),
         })
         .collect();
     let flows = flows_to(socket, &servers);
@@ -250,7 +264,20 @@ fn answer(socket: &mut Socket, mut requests: Vec<Request>) {
                 });
                 let _ = done.send(each.collect());
             }
-            Request::WaitUntil(_) => {}
+            Request::KeepAnswers(servers, done) => {
+                *zone = zone.checked_add(1).unwrap_or(NonZeroU16::MIN);
+                let moved = listed().and_then(|flows| {
+                    let old = (flows.iter()).filter(|flow| flow.is_udp() && servers.contains(&flow.server));
+                    // Each flow is tried, also after a failure.
+                    let each = old.map(|flow| conntrack::keep_answers(socket, flow, *zone));
+                    (each.fold(Ok(()), Result::and)).map_err(failed_to("move tracked flows"))
+                });
+                if let Err(error) = moved {
+                    let error: &dyn std::error::Error = &error;
+                    tracing::warn!(error, "UDP clients of a task that stops may lose answers");
+                }
+                let _ = done.send(());
+            }
             Request::IsConnected(servers, done) => {
                 let is_open = |flow: &Flow| flow.is_open() && servers.contains(&flow.server);
                 let _ = done.send(listed().map(|flows| flows.iter().any(is_open)));

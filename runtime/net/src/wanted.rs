@@ -46,7 +46,7 @@ pub struct Wanted {
     pub mapped_ports: BTreeMap<(IpAddr, Protocol, u16), u16>,
     /// Ports of virtual addresses that only some of their backends serve, each with the addresses and ports of these backends.
     pub narrowed_ports: BTreeMap<(IpAddr, Protocol, u16), Vec<(IpAddr, u16)>>,
-    /// Backends that serve UDP. When one is taken away, its flows stay for a moment, so that it can answer its last datagrams.
+    /// Backends that serve UDP. When one is taken away, its answers to the last datagrams still reach their clients.
     pub udp_servers: BTreeSet<IpAddr>,
     /// Published ports, each with the address and port of its backends. The kernel leads IPv6 clients
     /// to the backends with an IPv6 address; without one, this process connects TCP clients to the others.

@@ -928,28 +928,48 @@ fn udp_flows_follow_a_change_of_their_virtual_address() {
     bed.end();
 }
 
+/// One socket of a client is led from server to server. Each old server answers only after the next one has got a datagram.
 #[test]
 fn a_udp_server_that_is_taken_away_can_answer_its_last_datagram() {
-    let bed = Bed::new(1);
-    let (a, b) = (bed.attach(1, "a", 2), bed.attach(1, "b", 4));
-    let mut wanted = wanted(1, 1, &[(1, 2, 1), (1, 4, 1), (1, 5, 1)]);
-    wanted.vips = [(ip(100), (1, vec![ip(4)]))].into();
-    wanted.udp_servers = [ip(4)].into();
-    bed.apply(1, &wanted);
-    let server = inside(&b, || UdpSocket::bind((ip(4), PORT)).unwrap()).unwrap();
-    let client = inside(&a, || udp_to(ip(100), Duration::from_secs(2)).unwrap()).unwrap();
-    client.send_to(b"who", (ip(100), PORT)).unwrap();
-    let (_, asker) = server.recv_from(&mut [0; 8]).unwrap();
-
-    wanted.vips = [(ip(100), (1, vec![ip(5)]))].into();
-    let began = std::time::Instant::now();
-    (bed.runtime.block_on(bed.planes[0].apply_to_new_flows(wanted))).unwrap();
-    std::thread::sleep(Duration::from_millis(40));
-    server.send_to(b"b", asker).unwrap();
-    // A busy machine may have used up the time for the answer.
-    let was_late = began.elapsed() >= Duration::from_millis(200);
-    let sender = client.recv_from(&mut [0; 8]).map(|(_, sender)| sender.ip());
-    assert!(was_late || sender.is_ok_and(|sender| sender == ip(100)));
+    let bed = Bed::new(2);
+    let all = [(1, 2, 1), (1, 3, 1), (2, 4, 1), (2, 5, 1)];
+    // The first server is in the container of the client, so it sees another source address.
+    let containers = [(1, "a", 2), (1, "b", 3), (2, "c", 4), (2, "d", 5)];
+    let namespaces = containers.map(|(host, name, number)| bed.attach(host, name, number));
+    let servers = namespaces.each_ref().map(|namespace| {
+        let server = inside(namespace, || UdpSocket::bind(("::", PORT)).unwrap()).unwrap();
+        server.set_read_timeout(Some(bed::PATIENCE)).unwrap();
+        server
+    });
+    let outside = bed.lan.namespace(3);
+    for (ip, host_ip) in FAMILIES {
+        for (from, to) in [
+            (&namespaces[0], SocketAddr::new(ip(100), PORT)),
+            (&outside, SocketAddr::new(host_ip(1), PUBLISHED)),
+        ] {
+            let client = inside(from, || udp_to(to.ip(), bed::PATIENCE).unwrap()).unwrap();
+            client.connect(to).unwrap();
+            let mut askers = Vec::new();
+            for (server, (.., number)) in servers.iter().zip(containers) {
+                for host in [2, 1] {
+                    let mut wanted = wanted(host, 2, &all);
+                    wanted.vips = [(ip(100), (1, vec![ip(number)]))].into();
+                    (wanted.ports.values_mut()).for_each(|backends| *backends = vec![(ip(number), PORT)]);
+                    wanted.published = (2..=5).map(|last| (ip(last), Protocol::Udp, PORT)).collect();
+                    wanted.udp_servers = (2..=5).map(ip).collect();
+                    bed.apply(host, &wanted);
+                }
+                client.send(b"?").unwrap();
+                askers.push(server.recv_from(&mut [0]).unwrap().1);
+            }
+            for (number, (server, asker)) in (0..).zip(servers.iter().zip(askers)) {
+                server.send_to(&[number], asker).unwrap();
+                let mut answer = [9];
+                let received = client.recv(&mut answer).map(|_| answer[0]);
+                assert_eq!(received.ok(), Some(number), "{to}");
+            }
+        }
+    }
     bed.end();
 }
 

@@ -2,11 +2,13 @@
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::num::NonZeroU16;
 
-use super::netlink::{ACK, DUMP, Message, REQUEST, Socket, address_in, find, short};
+use super::netlink::{ACK, CREATE, DUMP, EXCL, Message, REQUEST, Socket, address_in, find, short};
 use crate::family::{Family, octets};
 
 /// Types of messages.
+const IPCTNL_MSG_CT_NEW: u16 = short(libc::NFNL_SUBSYS_CTNETLINK << 8);
 const IPCTNL_MSG_CT_GET: u16 = short(libc::NFNL_SUBSYS_CTNETLINK << 8 | 1);
 const IPCTNL_MSG_CT_DELETE: u16 = short(libc::NFNL_SUBSYS_CTNETLINK << 8 | 2);
 const IPCTNL_MSG_CT_GET_STATS: u16 = short(libc::NFNL_SUBSYS_CTNETLINK << 8 | 5);
@@ -16,12 +18,20 @@ const CTA_TUPLE_ORIG: u16 = 1;
 const CTA_TUPLE_REPLY: u16 = 2;
 const CTA_STATUS: u16 = 3;
 const CTA_PROTOINFO: u16 = 4;
+const CTA_NAT_SRC: u16 = 6;
+const CTA_TIMEOUT: u16 = 7;
+const CTA_NAT_DST: u16 = 13;
 const CTA_FILTER: u16 = 25;
 const CTA_STATUS_MASK: u16 = 26;
 const CTA_FILTER_ORIG_FLAGS: u16 = 1;
 const CTA_FILTER_REPLY_FLAGS: u16 = 2;
 const CTA_TUPLE_IP: u16 = 1;
 const CTA_TUPLE_PROTO: u16 = 2;
+const CTA_TUPLE_ZONE: u16 = 3;
+const CTA_NAT_V4_MINIP: u16 = 1;
+const CTA_NAT_PROTO: u16 = 3;
+const CTA_NAT_V6_MINIP: u16 = 4;
+const CTA_PROTONAT_PORT_MIN: u16 = 1;
 const CTA_PROTO_NUM: u16 = 1;
 const CTA_PROTO_SRC_PORT: u16 = 2;
 const CTA_PROTO_DST_PORT: u16 = 3;
@@ -31,6 +41,9 @@ const CTA_STATS_GLOBAL_ENTRIES: u16 = 1;
 
 /// The bit of a connection's status that says that an answer was seen (linux/netfilter/nf_conntrack_common.h).
 const IPS_SEEN_REPLY: u8 = 2;
+
+const TCP: u8 = 6;
+const UDP: u8 = 17;
 
 /// Bytes of the fixed header of each message (`nfgenmsg`).
 const HEADER: usize = 4;
@@ -49,6 +62,8 @@ const fn address_attributes(family: Family) -> (u16, u16) {
 pub(crate) struct Flow {
     /// The tuple of the first packet, by which the kernel finds the flow.
     original: Vec<u8>,
+    /// The tuple of the answers.
+    reply: Vec<u8>,
     /// The address of the server that answers.
     pub(crate) server: IpAddr,
     /// The port of the server. It is 0 if the protocol has no ports.
@@ -115,7 +130,6 @@ pub(crate) enum Stale {
 ///
 /// A kernel before Linux 6.12 takes the filter for an incomplete tuple, and refuses it.
 pub(crate) fn forget_flows_of(socket: &mut Socket, server: Ipv4Addr, stale: Stale) -> io::Result<()> {
-    const UDP: u8 = 17;
     let fixed = [Family::V4.number(), 0, 0, 0];
     let mut request = Message::new(IPCTNL_MSG_CT_DELETE, REQUEST | ACK, &fixed);
     match stale {
@@ -167,6 +181,7 @@ fn list(socket: &mut Socket, family: Family, request: Message) -> io::Result<Vec
         let answered = find(all, CTA_STATUS).and_then(|status| Some(status.last()? & IPS_SEEN_REPLY != 0));
         Some(Flow {
             original: find(all, CTA_TUPLE_ORIG)?,
+            reply,
             server,
             port: port.map_or(0, u16::from_be_bytes),
             answered: answered.unwrap_or(false),
@@ -179,6 +194,34 @@ fn list(socket: &mut Socket, family: Family, request: Message) -> io::Result<Vec
     Ok(socket.dump(request)?.iter().filter_map(read).collect())
 }
 
+fn write_tuple(tuple: &mut Message, protocol: u8, from: SocketAddr, to: SocketAddr) {
+    let (source, destination) = address_attributes(Family::of(to.ip()));
+    tuple.nest(CTA_TUPLE_IP, |m| {
+        m.put(source, &octets(from.ip()))
+            .put(destination, &octets(to.ip()));
+    });
+    tuple.nest(CTA_TUPLE_PROTO, |m| {
+        m.put(CTA_PROTO_NUM, &[protocol])
+            .put(CTA_PROTO_SRC_PORT, &from.port().to_be_bytes())
+            .put(CTA_PROTO_DST_PORT, &to.port().to_be_bytes());
+    });
+}
+
+/// The source and the destination of a tuple; `None` if its protocol has no ports.
+fn read_tuple(tuple: &[u8], family: Family) -> Option<(SocketAddr, SocketAddr)> {
+    let (source, destination) = address_attributes(family);
+    let (addresses, proto) = (find(tuple, CTA_TUPLE_IP)?, find(tuple, CTA_TUPLE_PROTO)?);
+    let end = |address, port| {
+        let port = find(&proto, port)?.try_into().ok()?;
+        let address = address_in(&addresses, address)?;
+        Some(SocketAddr::new(address, u16::from_be_bytes(port)))
+    };
+    Some((
+        end(source, CTA_PROTO_SRC_PORT)?,
+        end(destination, CTA_PROTO_DST_PORT)?,
+    ))
+}
+
 /// Returns the address of a TCP client, and the address to which the client connected, before the host rewrote them.
 ///
 /// `from` and `to` are the ends of the connection after the namespace of the socket has rewritten its addresses.
@@ -187,35 +230,11 @@ pub(crate) fn original_ends(
     from: SocketAddr,
     to: SocketAddr,
 ) -> io::Result<(SocketAddr, SocketAddr)> {
-    const TCP: u8 = 6;
     let family = Family::of(to.ip());
-    let (source, destination) = address_attributes(family);
     let fixed = [family.number(), 0, 0, 0];
     let mut request = Message::new(IPCTNL_MSG_CT_GET, REQUEST | ACK, &fixed);
-    request.nest(CTA_TUPLE_REPLY, |m| {
-        m.nest(CTA_TUPLE_IP, |m| {
-            m.put(source, &octets(to.ip()))
-                .put(destination, &octets(from.ip()));
-        });
-        m.nest(CTA_TUPLE_PROTO, |m| {
-            m.put(CTA_PROTO_NUM, &[TCP])
-                .put(CTA_PROTO_SRC_PORT, &to.port().to_be_bytes())
-                .put(CTA_PROTO_DST_PORT, &from.port().to_be_bytes());
-        });
-    });
-    let read = |body: &[u8], direction| {
-        let tuple = find(body.get(HEADER..)?, direction)?;
-        let (addresses, proto) = (find(&tuple, CTA_TUPLE_IP)?, find(&tuple, CTA_TUPLE_PROTO)?);
-        let end = |address, port| {
-            let port = find(&proto, port)?.try_into().ok()?;
-            let address = address_in(&addresses, address)?;
-            Some(SocketAddr::new(address, u16::from_be_bytes(port)))
-        };
-        Some((
-            end(source, CTA_PROTO_SRC_PORT)?,
-            end(destination, CTA_PROTO_DST_PORT)?,
-        ))
-    };
+    request.nest(CTA_TUPLE_REPLY, |m| write_tuple(m, TCP, to, from));
+    let read = |body: &[u8], direction| read_tuple(&find(body.get(HEADER..)?, direction)?, family);
     let answers = socket.dump(request)?;
     // An answer about another connection must not name a wrong client.
     let mut same = answers
@@ -241,11 +260,55 @@ pub(crate) fn is_unanswered(socket: &mut Socket, flow: &Flow) -> io::Result<bool
 
 /// Removes a flow from the kernel's table. If the flow has ended already, this succeeds.
 pub(crate) fn forget(socket: &mut Socket, flow: &Flow) -> io::Result<()> {
+    match socket.request(removal(flow)) {
+        Err(e) if e.raw_os_error() != Some(libc::ENOENT) => Err(e),
+        Ok(()) | Err(_) => Ok(()),
+    }
+}
+
+fn removal(flow: &Flow) -> Message {
     let fixed = [Family::of(flow.server).number(), 0, 0, 0];
     let mut m = Message::new(IPCTNL_MSG_CT_DELETE, REQUEST | ACK, &fixed);
     m.put(CTA_TUPLE_ORIG | short(libc::NLA_F_NESTED), &flow.original);
-    match socket.request(m) {
-        Err(e) if e.raw_os_error() != Some(libc::ENOENT) => Err(e),
-        Ok(()) | Err(_) => Ok(()),
+    m
+}
+
+/// Replaces a UDP flow by one that only carries the answers of its server, so that the next datagram of its client begins a new flow.
+///
+/// The direction of the client goes to `zone`, in which no packet is looked up. Two such flows of one client need different zones. A flow
+/// whose client has chosen the server itself stays as it is. If the kernel has no zones, this removes the flow and fails.
+pub(crate) fn keep_answers(socket: &mut Socket, flow: &Flow, zone: NonZeroU16) -> io::Result<()> {
+    /// The kernel's own time limit for a UDP flow. Each answer begins it again.
+    const SECONDS: u32 = 30;
+    let family = Family::of(flow.server);
+    let ends = read_tuple(&flow.original, family).zip(read_tuple(&flow.reply, family));
+    let ((client, asked), (server, seen_client)) = ends.ok_or(io::ErrorKind::InvalidData)?;
+    if asked == server {
+        return Ok(());
+    }
+    let fixed = [family.number(), 0, 0, 0];
+    let mut copy = Message::new(IPCTNL_MSG_CT_NEW, REQUEST | ACK | CREATE | EXCL, &fixed);
+    copy.nest(CTA_TUPLE_ORIG, |m| {
+        write_tuple(m, UDP, client, asked);
+        m.put(CTA_TUPLE_ZONE, &zone.get().to_be_bytes());
+    });
+    // The kernel applies the translations to this tuple.
+    copy.nest(CTA_TUPLE_REPLY, |m| write_tuple(m, UDP, asked, client));
+    let address = match family {
+        Family::V4 => CTA_NAT_V4_MINIP,
+        Family::V6 => CTA_NAT_V6_MINIP,
+    };
+    for (translation, to) in [(CTA_NAT_DST, server), (CTA_NAT_SRC, seen_client)] {
+        copy.nest(translation, |m| {
+            m.put(address, &octets(to.ip())).nest(CTA_NAT_PROTO, |m| {
+                m.put(CTA_PROTONAT_PORT_MIN, &to.port().to_be_bytes());
+            });
+        });
+    }
+    copy.be32(CTA_TIMEOUT, SECONDS);
+    match socket.request_both(removal(flow), copy) {
+        // The flow has ended, or an answer between the two requests has begun another one.
+        Err(e) if matches!(e.raw_os_error(), Some(libc::ENOENT | libc::EEXIST)) => Ok(()),
+        result => result,
     }
 }

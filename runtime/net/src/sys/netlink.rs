@@ -201,8 +201,18 @@ impl Socket {
             border(libc::NFNL_MSG_BATCH_END),
         );
         let last = messages.len();
+        self.send_together([begin].into_iter().chain(messages).chain([end]), last)
+    }
+
+    /// Sends two requests, which the kernel carries out without a pause between them, even if it refuses the first.
+    pub(crate) fn request_both(&mut self, first: Message, second: Message) -> io::Result<()> {
+        self.send_together([first, second], 1)
+    }
+
+    /// Sends messages in one system call, and waits for the answer to the one with the index `last`, or for the first refusal.
+    fn send_together(&mut self, messages: impl IntoIterator<Item = Message>, last: usize) -> io::Result<()> {
         let mut all = Vec::new();
-        for (at, mut message) in [begin].into_iter().chain(messages).chain([end]).enumerate() {
+        for (at, mut message) in messages.into_iter().enumerate() {
             self.sequence += 1;
             // One answer for the last message is enough: the kernel answers every refused message in any case.
             if at < last {
