@@ -523,6 +523,21 @@ fn allow_from_lets_in_a_one_off_job_only_from_the_stack_of_its_service() {
 }
 
 #[test]
+fn a_long_expose_leaves_room_for_the_published_port_in_it() {
+    let mut sim = Sim::new(1);
+    let mut db = routed("db", &[]);
+    db.exposed_ports = Vec::from_iter(5369..=5432);
+    let published = |target| model::spec::PortSpec {
+        target,
+        ..crate::orchestrate::tests::port(target, model::spec::PublishMode::Ingress)
+    };
+    db.endpoint.ports = [5432, 9000].map(published).into();
+    sim.create(db);
+    let declared = access(&told(&sim, 1), "db").unwrap().declared_ports;
+    assert!(declared.contains(&model::spec::SocketPort::tcp(5432)));
+}
+
+#[test]
 fn nodes_learn_exposed_ports_as_declared_ports() {
     let mut sim = Sim::new(1);
     sim.create(ServiceSpec {

@@ -96,16 +96,22 @@ impl PartialEq for UnsentParts {
 }
 
 impl ServiceSpec {
-    /// The ports of the tasks behind published ports, the ports of names and `expose`, on which tasks are expected to listen.
+    /// The ports on which tasks are expected to listen: the [target ports](Self::target_ports), and those of `expose`.
     pub fn watched_ports(&self) -> BTreeSet<SocketPort> {
+        let mut ports = self.target_ports();
+        ports.extend(self.exposed_ports.iter().copied().map(SocketPort::tcp));
+        ports
+    }
+
+    /// The watched ports of the tasks to which published ports and the ports of names lead.
+    pub fn target_ports(&self) -> BTreeSet<SocketPort> {
         let published = self
             .endpoint
             .ports
             .iter()
             .map(|port| (port.protocol, port.target));
         let named = self.discovery.names.iter().flat_map(|name| &name.ports);
-        let all = published.chain(named.map(|port| (port.protocol, port.target)));
-        SocketPort::watched(all.chain(self.exposed_ports.iter().map(|port| (Protocol::Tcp, *port))))
+        SocketPort::watched(published.chain(named.map(|port| (port.protocol, port.target))))
     }
 
     /// Whether a slot must never have two live tasks, so that a task must end before its replacement starts. This is so

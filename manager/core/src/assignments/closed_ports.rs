@@ -26,12 +26,8 @@ pub(super) fn add(access: &mut ServiceAccess, service: &Service, placed: &[&Arc<
         .filter(|_| service.is_between_specs());
     let of_specs = std::iter::once(&*service.spec)
         .chain(previous.map(|spec| &**spec))
-        .flat_map(|spec| {
-            // A long `expose` must not push the published ports beyond the limit.
-            let mut ports = Vec::from_iter(spec.watched_ports());
-            ports.sort_by_key(|port| spec.exposed_ports.contains(&port.number));
-            ports
-        });
+        // A long `expose` must not push the published ports beyond the limit.
+        .flat_map(|spec| spec.target_ports().into_iter().chain(spec.watched_ports()));
     for port in open.chain(of_tasks).chain(of_specs) {
         if access.declared_ports.len() == Listening::PORTS_MAX {
             break;
