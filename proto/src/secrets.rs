@@ -235,7 +235,7 @@ classify! {
     types::Address { network, ip }
     types::UpdateStatus {
         state, started_at_ms, completed_at_ms, message, failed_slots, total_slots, last_slot_at_ms, promoted, timed_out, waiting,
-        is_held, awaited_nodes, node_wait_ended_at_ms, verdict, port_warning, full_message: nothing
+        is_held, awaited_nodes, node_wait_ended_at_ms, verdict, rollback_cause, port_warning, full_message: nothing
     }
     types::Slot { slot }
     types::Task {

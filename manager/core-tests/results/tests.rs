@@ -404,6 +404,26 @@ fn the_version_before_two_failed_deploys_is_an_earlier_one() {
 }
 
 #[test]
+fn a_rollback_at_the_deadline_names_the_task_that_was_late() {
+    let mut sim = Sim::new(1);
+    let own = create(&mut sim, spec("one", 1));
+    assert_eq!(wait(&mut sim, &own, 30).outcome, Succeeded);
+    let own = update(&mut sim, |s| {
+        s.task.container.image = "slow".into();
+        s.update.failure_action = FailureAction::Rollback;
+        s.update.progress_deadline = Duration::from_secs(10);
+    });
+    let end = wait(&mut sim, &own, 60);
+    assert_eq!(
+        (end.outcome, &*end.services[0].text),
+        (
+            RolledBack,
+            "service web was rolled back and runs its earlier spec, because web.1 did not run within 10s: preparing"
+        )
+    );
+}
+
+#[test]
 fn a_migration_that_is_rolled_back_does_not_release_the_new_application() {
     let (mut sim, mut services) = (with_shop(), shop("crash", "two"));
     services[0].update.failure_action = FailureAction::Rollback;

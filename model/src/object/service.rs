@@ -566,6 +566,8 @@ pub struct UpdateStatus {
     pub node_wait_ended_at: Option<Timestamp>,
     /// The verdict of the cluster about the canaries, with its evidence; empty: there is none. The rollback after an abort has it, too.
     pub verdict: String,
+    /// Why `failure_action` has begun this rollback, such as `because web.1 did not run within 5m`; empty: it has not.
+    pub rollback_cause: String,
     /// The warning about the first new task that has not listened on its ports within a minute, or, at the end, about the
     /// nodes that have not confirmed the new addresses; empty: there is none.
     pub port_warning: String,
@@ -596,6 +598,7 @@ impl UpdateStatus {
             awaited_nodes: String::new(),
             node_wait_ended_at: None,
             verdict: String::new(),
+            rollback_cause: String::new(),
             port_warning: String::new(),
         }
     }

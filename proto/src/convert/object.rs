@@ -74,7 +74,8 @@ checked_messages! {
     read { origin: need(r.made, "revision.made")?.into() };
 
     u: m::UpdateStatus, w::UpdateStatus {
-        state, message, full_message, failed_slots, total_slots, promoted, timed_out, is_held, waiting, awaited_nodes, verdict, port_warning;
+        state, message, full_message, failed_slots, total_slots, promoted, timed_out, is_held, waiting, awaited_nodes, verdict, port_warning,
+        rollback_cause;
         started_at: started_at_ms, completed_at: completed_at_ms, last_slot_at: last_slot_at_ms, node_wait_ended_at: node_wait_ended_at_ms
     };
 

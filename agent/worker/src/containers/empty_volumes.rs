@@ -17,7 +17,7 @@ const WARNING_LIMIT: Duration = Duration::from_secs(1);
 
 fn refusal(volume: &str, why: &str) -> ContainerError {
     ContainerError::Conflict(format!(
-        "volume {volume} was not created: {why}. For a new, empty volume, add --start-empty to `rswarm run`, or first run `docker volume create {volume}`"
+        "volume {volume} was not created: {why}. For a new, empty volume, add --start-empty to `rswarm run`. With `docker`, first run `docker volume create {volume}`"
     ))
 }
 

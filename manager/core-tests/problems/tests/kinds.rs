@@ -49,6 +49,7 @@ fn paused(service: &mut Service) {
         awaited_nodes: String::new(),
         node_wait_ended_at: None,
         port_warning: String::new(),
+        rollback_cause: String::new(),
         is_held: false,
         state: UpdateState::Paused,
         started_at: Timestamp(1),

@@ -415,8 +415,13 @@ fn act_on_failure(
             let message = format!("update rolled back {}", why.text);
             roll_back(scratch, service.id, None, now, &message, "automatic rollback");
             keep_output(scratch, service.id, message.len(), &why.output);
-            // A later rollback must not return to the spec that has just failed.
-            scratch.edit_service(service.id, |s| s.previous_spec = None);
+            scratch.edit_service(service.id, |s| {
+                // A later rollback must not return to the spec that has just failed.
+                s.previous_spec = None;
+                if let Some(u) = &mut s.update {
+                    u.rollback_cause = why.text;
+                }
+            });
             true
         }
         FailureAction::Pause | FailureAction::Rollback => {

@@ -68,12 +68,10 @@ pub(super) fn of_part(state: &State, part: &Part<'_>, may_quote: bool, now: Time
         Outcome::Succeeded => of_success(part),
         Outcome::RolledBack if !has_failed_itself(part) => String::new(),
         Outcome::RolledBack => {
-            let verdict = view.service.update.as_ref().map_or("", |update| &update.verdict);
-            let why = match (may_quote, verdict) {
-                (false, _) => String::new(),
-                (true, "") => evidence(part),
-                (true, verdict) => format!(" ({verdict})"),
-            };
+            let update = view.service.update.as_ref().filter(|_| may_quote);
+            let why = update
+                .map(|update| why_rolled_back(part, update))
+                .unwrap_or_default();
             format!("service {name} was rolled back and runs its earlier spec{why}")
         }
         Outcome::Running if part.result == ServiceResult::Works => String::new(),
@@ -194,6 +192,15 @@ fn of_run(service: &Service, run: &JobRun) -> String {
             "the run was ended early: a newer run took its place, or the job was stopped or scaled to 0"
                 .into()
         }
+    }
+}
+
+/// The end of a sentence about a rollback. A task that has missed its deadline has no error, so only the rollout knows that cause.
+fn why_rolled_back(part: &Part<'_>, update: &UpdateStatus) -> String {
+    match (&*update.verdict, evidence(part), &*update.rollback_cause) {
+        ("", error, cause) if error.is_empty() && !cause.is_empty() => format!(", {cause}"),
+        ("", error, _) => error,
+        (verdict, ..) => format!(" ({verdict})"),
     }
 }
 
@@ -477,7 +484,10 @@ pub(super) fn next(
         Outcome::Paused | Outcome::TimedOut if matches!(standing, ServiceStanding::Paused(_)) => {
             format!("deploy a corrected version, or try again with `rswarm service resume {name}`{or_back}")
         }
-        Outcome::Failed | Outcome::Paused | Outcome::TimedOut => {
+        Outcome::TimedOut => {
+            format!("`rswarm service why {name}` tells what it waits for: correct that and {again}{or_back}")
+        }
+        Outcome::Failed | Outcome::Paused => {
             format!("correct the cause and {again}{or_back}")
         }
     }

@@ -41,13 +41,10 @@ pub fn update_node(
             format!("node {reference} not found"),
         ));
     };
-    check_version(
-        Kind::Node,
-        &node.description.hostname,
-        expected,
-        node.meta.version,
-    )?;
-    validate::labels("node", reference, &spec.labels)?;
+    // Clients send the ID of a node that the user has named.
+    let name = &node.description.hostname;
+    check_version(Kind::Node, name, expected, node.meta.version)?;
+    validate::labels("node", name, &spec.labels)?;
     spec.drain = if state.reboot_round().is_some_and(|round| round.closes(node.id)) {
         kept_for_reboot(&node, &spec)?
     } else {
@@ -63,8 +60,8 @@ pub fn update_node(
     }
     if spec.role != node.spec.role {
         match spec.role {
-            NodeRole::Worker => may_demote(state, &node, reference, reached)?,
-            NodeRole::Manager => may_promote(state, reference)?,
+            NodeRole::Worker => may_demote(state, &node, reached)?,
+            NodeRole::Manager => may_promote(state, name)?,
         }
         let managers = state.managers().count();
         let managers = match spec.role {
@@ -137,22 +134,18 @@ fn drain(node: &Node, spec: &NodeSpec, now: Timestamp) -> Result<Option<Drain>, 
     }))
 }
 
-fn may_promote(state: &State, reference: &str) -> Result<(), Refusal> {
+fn may_promote(state: &State, name: &str) -> Result<(), Refusal> {
     if state.managers().count() >= members::MANAGERS_MAX {
         return Err(Refusal::invalid(format!(
-            "node {reference} is not promoted: a cluster has at most {} managers, because each of them takes part in every write",
+            "node {name} is not promoted: a cluster has at most {} managers, because each of them takes part in every write",
             members::MANAGERS_MAX
         )));
     }
     Ok(())
 }
 
-fn may_demote(
-    state: &State,
-    node: &Node,
-    reference: &str,
-    reached: &BTreeSet<NodeId>,
-) -> Result<(), Refusal> {
+fn may_demote(state: &State, node: &Node, reached: &BTreeSet<NodeId>) -> Result<(), Refusal> {
+    let name = &node.description.hostname;
     let others: Vec<NodeId> = state
         .managers()
         .map(|n| n.id)
@@ -161,7 +154,7 @@ fn may_demote(
     if others.is_empty() {
         return Err(Refusal::new(
             RefusalKind::InUse,
-            format!("node {reference} is the last manager: promote another node first"),
+            format!("node {name} is the last manager: promote another node first"),
         ));
     }
     let answer = others.iter().filter(|id| reached.contains(id)).count();
@@ -169,7 +162,7 @@ fn may_demote(
         return Err(Refusal::new(
             RefusalKind::InUse,
             format!(
-                "node {reference} is not demoted: only {answer} of the {} other managers can be reached, and without a \
+                "node {name} is not demoted: only {answer} of the {} other managers can be reached, and without a \
                  quorum of {} the cluster could not change anything: start the other managers first",
                 others.len(),
                 members::quorum(others.len())

@@ -399,13 +399,16 @@ pub fn remove_volumes(state: &State, reports: &VolumeReports, names: &[String]) 
             .volume(name)
             .ok_or_else(|| missing_or_removed(state, name))?;
         let key = Key::Volume(volume.id);
-        let service = volumes::services_with(state, name).map(|s| &s.spec.name);
-        if let Some(user) = service
-            .chain(volumes::tasks_with(state, name).map(|t| &t.service_name))
-            .next()
-        {
+        if let Some(service) = volumes::services_with(state, name).next() {
             return Err(Refusal::not_now(format!(
-                "volume {name} is in use by service {user}: remove the service, and wait until its tasks have ended"
+                "volume {name} is in use by service {}: remove the service, and wait until its tasks have ended",
+                service.spec.name
+            )));
+        }
+        if let Some(task) = volumes::tasks_with(state, name).next() {
+            return Err(Refusal::not_now(format!(
+                "volume {name} is in use by task {}: try again when it has ended",
+                task.name()
             )));
         }
         refuse_during(state, name, volume.upkeep.handover.as_ref()).map_err(Refusal::not_now)?;
