@@ -220,15 +220,14 @@ impl<'a> PairClients<'a> {
         drop(record);
         hosts::inside(&self.bed.hosts.outside(), || {
             let all = json!({"key": "AA==", "range_end": "AA=="});
-            let answer = call_etcd(self.address(0, 2379), "range", &all, READ_LIMIT)?;
+            let answer = call_etcd(self.address(0, 2379), "range", &all, READ_LIMIT)
+                .map_err(|e| format!("cannot read the keys of etcd: {e}"))?;
             let found = answer["kvs"].as_array().into_iter().flatten();
             let found = found.filter_map(|entry| entry["key"].as_str().map(str::to_owned));
             has_all("etcd", &found.collect(), &keys)?;
-            has_all(
-                "PostgreSQL",
-                &query(self.address(0, 5432), "select line from writes", READ_LIMIT)?,
-                &rows,
-            )
+            let found = query(self.address(0, 5432), "select line from writes", READ_LIMIT)
+                .map_err(|e| format!("cannot read the rows of PostgreSQL: {e}"))?;
+            has_all("PostgreSQL", &found, &rows)
         })?
     }
 
