@@ -52,6 +52,10 @@ fn restart_policy(view: &model::object::Task) -> Option<w::RestartPolicy> {
 impl HostContainers {
     /// The settings of a container's image. A container with an unreadable image is still shown, so that a user can remove it.
     fn shown_image(&self, id: &str) -> Option<Image> {
+        // The container of a build step has no image.
+        if id.is_empty() {
+            return None;
+        }
         match self.tasks.images.store.without_layers(id) {
             Ok(image) => Some(image),
             Err(image::StoreError::NotFound(_)) => None,
