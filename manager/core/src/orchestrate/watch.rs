@@ -11,8 +11,8 @@ use super::begun::of_rollout;
 use super::node_wait::PATIENCE;
 use crate::state::{Scratch, State};
 
-/// The leader asks so long before the end of a watch, so that the answer delays no rollout. A shorter watch has its answer in the
-/// report that the task runs.
+/// The leader asks so long before the end of a watch, so that the answer delays no rollout. A watch that is no longer than this ends by
+/// the clock: its question would be due with the report that the task runs.
 const ASK_AHEAD: Duration = Duration::from_millis(200);
 /// A new task may pass a readiness or startup check within milliseconds, and crash at once.
 const AFTER_FIRST_PROBE: Duration = Duration::from_millis(200);
