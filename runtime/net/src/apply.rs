@@ -534,6 +534,7 @@ impl DataplaneWorker {
             old.into_iter()
                 .flat_map(|old| plan::left_out_of_udp_ports(old, wanted)),
         );
+        self.conntrack.take_back(plan::added_backends(&changes));
         for part in plan::transactions(changes) {
             for family in self.families {
                 let mut batch = Batch::new(*family, TABLE);

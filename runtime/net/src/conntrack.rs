@@ -3,7 +3,7 @@
 //! A separate thread does this, because the kernel needs at least 10 ms to read its large table of connections.
 //! Requests that arrive while the table is read wait, and the next read answers all of them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr};
@@ -74,20 +74,42 @@ impl LostServers {
     }
 }
 
-/// The removals of flows to old backends.
+/// The old backends whose answers still reach their clients.
 #[derive(Debug, Default)]
-struct OldFlows {
-    /// The last removal, until a caller has seen its end. Removals end in the order in which they began.
-    last: Mutex<Option<oneshot::Receiver<()>>>,
-    /// The end of [`LAST_ANSWERS`] for all old backends.
-    answers_until: Option<Instant>,
+struct KeptAnswers {
+    /// The last zone for [`conntrack::keep_answers`].
+    zone: u16,
+    /// Each backend, with the time at which its clients have moved.
+    moved_at: BTreeMap<IpAddr, Instant>,
 }
+
+impl KeptAnswers {
+    /// Takes note that the clients of these backends move now, and forgets the backends whose flows have expired.
+    fn note(&mut self, backends: &BTreeSet<IpAddr>) {
+        let (now, kept_for) = (
+            Instant::now(),
+            Duration::from_secs(conntrack::ANSWERS_KEPT_SECONDS.into()),
+        );
+        self.moved_at.retain(|_, at| now < *at + kept_for);
+        self.moved_at
+            .extend(backends.iter().map(|backend| (*backend, now)));
+    }
+
+    fn next_zone(&mut self) -> NonZeroU16 {
+        self.zone = self.zone.wrapping_add(1);
+        NonZeroU16::new(self.zone).unwrap_or(NonZeroU16::MAX)
+    }
+}
+
+type SharedAnswers = Arc<parking_lot::Mutex<KeptAnswers>>;
 
 /// The tracked connections of one network namespace. All clones use the same conntrack thread.
 #[derive(Debug, Clone)]
 pub(crate) struct Conntrack {
     requests: mpsc::Sender<Request>,
-    old_flows: Arc<ArcSwap<OldFlows>>,
+    /// The last removal of flows to old backends, until a caller has seen its end. Removals end in the order in which they began.
+    old_flows: Arc<ArcSwap<Mutex<Option<oneshot::Receiver<()>>>>>,
+    kept: SharedAnswers,
 }
 
 impl Conntrack {
@@ -95,16 +117,17 @@ impl Conntrack {
     /// dropped.
     pub(crate) fn start(namespace: File) -> Result<Self, NetError> {
         let (requests, queue) = mpsc::channel();
+        let kept = SharedAnswers::default();
+        let kept_by_thread = kept.clone();
         let run = move || {
             let opened = sys::enter(&namespace).and_then(|()| Socket::netfilter());
             drop(namespace);
             let Ok(mut socket) = opened else { return };
-            let mut zone = NonZeroU16::MIN;
             while let Ok(first) = queue.recv() {
                 let more = queue.try_iter().take(REQUESTS_MAX - 1);
                 let all: Vec<Request> = [first].into_iter().chain(more).collect();
                 let (began, is_busy) = (Instant::now(), all.len() > FEW_REQUESTS);
-                answer(&mut socket, all, &mut zone);
+                answer(&mut socket, all, &kept_by_thread);
                 if is_busy {
                     std::thread::sleep((began.elapsed() * PAUSE).min(PAUSE_MAX));
                 }
@@ -115,6 +138,7 @@ impl Conntrack {
         Ok(Self {
             requests,
             old_flows: Arc::default(),
+            kept,
         })
     }
 
@@ -124,29 +148,48 @@ impl Conntrack {
             return;
         }
         let (done, result) = oneshot::channel();
-        let (request, answers_until) = if may_answer {
-            let until = Instant::now() + LAST_ANSWERS;
-            (Request::KeepAnswers(backends, done), Some(until))
+        let request = if may_answer {
+            self.kept.lock().note(&backends);
+            Request::KeepAnswers(backends, done)
         } else {
-            let request = Request::ForgetServers(backends, Stale::Datagrams, done);
-            (request, self.old_flows.load().answers_until)
+            Request::ForgetServers(backends, Stale::Datagrams, done)
         };
         if self.requests.send(request).is_ok() {
-            let last = Mutex::new(Some(result));
-            self.old_flows.store(Arc::new(OldFlows { last, answers_until }));
+            self.old_flows.store(Arc::new(Mutex::new(Some(result))));
+        }
+    }
+
+    /// Removes the flows that carry only answers of these backends, and waits for that. Call it before they get clients again:
+    /// beside such a flow, the kernel would give its client another source port.
+    pub(crate) fn take_back(&self, mut backends: BTreeSet<IpAddr>) {
+        backends.retain(|backend| self.kept.lock().moved_at.remove(backend).is_some());
+        if backends.is_empty() {
+            return;
+        }
+        // Requests of one read do not see each other's flows, so an empty one first awaits the earlier moves.
+        for servers in [BTreeSet::new(), backends] {
+            let (done, result) = oneshot::channel();
+            let _ = (self.requests).send(Request::ForgetServers(servers, Stale::Datagrams, done));
+            let _ = result.blocking_recv();
         }
     }
 
     /// Waits for all earlier calls of [`Self::forget_backends`], and for the last answers of their backends.
     pub(crate) async fn wait_for_old_flows(&self) {
-        let old = self.old_flows.load_full();
-        let mut last = old.last.lock().await;
+        let mut last = self.old_flows.load_full().lock_owned().await;
         if let Some(done) = last.as_mut() {
             let _ = done.await;
             *last = None;
         }
         // A timer for a time that has passed still waits for the next tick.
-        if let Some(end) = old.answers_until.filter(|end| *end > Instant::now()) {
+        let end = self
+            .kept
+            .lock()
+            .moved_at
+            .values()
+            .max()
+            .map(|at| *at + LAST_ANSWERS);
+        if let Some(end) = end.filter(|end| *end > Instant::now()) {
             tokio::time::sleep_until(end.into()).await;
         }
     }
@@ -215,8 +258,8 @@ fn forget_without_read(socket: &mut Socket, requests: &mut [Request]) {
     }
 }
 
-/// Answers all these requests with at most one read of the kernel's table. `zone` is the last one for [`conntrack::keep_answers`].
-fn answer(socket: &mut Socket, mut requests: Vec<Request>, zone: &mut NonZeroU16) {
+/// Answers all these requests with at most one read of the kernel's table.
+fn answer(socket: &mut Socket, mut requests: Vec<Request>, kept: &SharedAnswers) {
     forget_without_read(socket, &mut requests);
     let servers: BTreeSet<IpAddr> = (requests.iter())
         .flat_map(|request| match request {
@@ -265,17 +308,24 @@ fn answer(socket: &mut Socket, mut requests: Vec<Request>, zone: &mut NonZeroU16
                 let _ = done.send(each.collect());
             }
             Request::KeepAnswers(servers, done) => {
-                *zone = zone.checked_add(1).unwrap_or(NonZeroU16::MIN);
+                let zone = kept.lock().next_zone();
                 let moved = listed().and_then(|flows| {
                     let old = (flows.iter()).filter(|flow| flow.is_udp() && servers.contains(&flow.server));
                     // Each flow is tried, also after a failure.
-                    let each = old.map(|flow| conntrack::keep_answers(socket, flow, *zone));
+                    let each = old.map(|flow| conntrack::keep_answers(socket, flow, zone));
                     (each.fold(Ok(()), Result::and)).map_err(failed_to("move tracked flows"))
                 });
                 if let Err(error) = moved {
                     let error: &dyn std::error::Error = &error;
                     tracing::warn!(error, "UDP clients of a task that stops may lose answers");
                 }
+                // A backend that was taken back meanwhile must not be noted again.
+                let mut kept = kept.lock();
+                let times = kept
+                    .moved_at
+                    .iter_mut()
+                    .filter(|(server, _)| servers.contains(server));
+                times.for_each(|(_, at)| *at = Instant::now());
                 let _ = done.send(());
             }
             Request::IsConnected(servers, done) => {

@@ -949,8 +949,7 @@ fn a_udp_server_that_is_taken_away_can_answer_its_last_datagram() {
         ] {
             let client = inside(from, || udp_to(to.ip(), bed::PATIENCE).unwrap()).unwrap();
             client.connect(to).unwrap();
-            let mut askers = Vec::new();
-            for (server, (.., number)) in servers.iter().zip(containers) {
+            let ask = |server: &UdpSocket, number: u8| {
                 for host in [2, 1] {
                     let mut wanted = wanted(host, 2, &all);
                     wanted.vips = [(ip(100), (1, vec![ip(number)]))].into();
@@ -960,14 +959,20 @@ fn a_udp_server_that_is_taken_away_can_answer_its_last_datagram() {
                     bed.apply(host, &wanted);
                 }
                 client.send(b"?").unwrap();
-                askers.push(server.recv_from(&mut [0]).unwrap().1);
-            }
-            for (number, (server, asker)) in (0..).zip(servers.iter().zip(askers)) {
+                server.recv_from(&mut [0]).unwrap().1
+            };
+            let askers = Vec::from_iter(servers.iter().zip(2..).map(|(server, last)| ask(server, last)));
+            for (number, (server, asker)) in (0..).zip(servers.iter().zip(&askers)) {
                 server.send_to(&[number], asker).unwrap();
                 let mut answer = [9];
                 let received = client.recv(&mut answer).map(|_| answer[0]);
                 assert_eq!(received.ok(), Some(number), "{to}");
             }
+            assert_eq!(
+                ask(&servers[1], 3),
+                askers[1],
+                "a server that is back sees the same port"
+            );
         }
     }
     bed.end();

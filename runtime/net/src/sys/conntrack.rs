@@ -273,13 +273,17 @@ fn removal(flow: &Flow) -> Message {
     m
 }
 
+/// How long [`keep_answers`] lets answers through: as long as the kernel waits for the first answer of any UDP flow.
+pub(crate) const ANSWERS_KEPT_SECONDS: u32 = 30;
+
 /// Replaces a UDP flow by one that only carries the answers of its server, so that the next datagram of its client begins a new flow.
 ///
 /// The direction of the client goes to `zone`, in which no packet is looked up. Two such flows of one client need different zones. A flow
 /// whose client has chosen the server itself stays as it is. If the kernel has no zones, this removes the flow and fails.
 pub(crate) fn keep_answers(socket: &mut Socket, flow: &Flow, zone: NonZeroU16) -> io::Result<()> {
-    /// The kernel's own time limit for a UDP flow. Each answer begins it again.
-    const SECONDS: u32 = 30;
+    // The kernel demands the first bit. With the second, answers do not prolong the copy, whose server's address may get another task.
+    const IPS_CONFIRMED: u32 = 1 << 3;
+    const IPS_FIXED_TIMEOUT: u32 = 1 << 10;
     let family = Family::of(flow.server);
     let ends = read_tuple(&flow.original, family).zip(read_tuple(&flow.reply, family));
     let ((client, asked), (server, seen_client)) = ends.ok_or(io::ErrorKind::InvalidData)?;
@@ -305,7 +309,8 @@ pub(crate) fn keep_answers(socket: &mut Socket, flow: &Flow, zone: NonZeroU16) -
             });
         });
     }
-    copy.be32(CTA_TIMEOUT, SECONDS);
+    copy.be32(CTA_TIMEOUT, ANSWERS_KEPT_SECONDS)
+        .be32(CTA_STATUS, IPS_CONFIRMED | IPS_FIXED_TIMEOUT);
     match socket.request_both(removal(flow), copy) {
         // The flow has ended, or an answer between the two requests has begun another one.
         Err(e) if matches!(e.raw_os_error(), Some(libc::ENOENT | libc::EEXIST)) => Ok(()),

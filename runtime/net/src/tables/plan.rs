@@ -465,6 +465,18 @@ pub(crate) fn unused_backends(
     unused
 }
 
+/// Returns the backends that get a slot by these changes.
+pub(crate) fn added_backends(changes: &Changes) -> BTreeSet<IpAddr> {
+    let mut backends = BTreeSet::new();
+    for ((family, set), (_, added)) in changes {
+        if [ENDPOINTS, PORTS, LISTENERS].contains(set) {
+            let values = added.iter().filter_map(|(_, value)| value.as_deref());
+            backends.extend(values.filter_map(|value| address_of(*family, value)));
+        }
+    }
+    backends
+}
+
 /// Returns the backends that a UDP port leaves out from now on, because others listen there. A flow that began while no backend
 /// listened would stay with such a backend for as long as its client sends.
 pub(crate) fn left_out_of_udp_ports(old: &Wanted, new: &Wanted) -> BTreeSet<IpAddr> {
