@@ -11,8 +11,7 @@ use super::begun::of_rollout;
 use super::node_wait::PATIENCE;
 use crate::state::{Scratch, State};
 
-/// The leader asks so long before the end of a watch, so that the answer delays no rollout. A watch that is no longer than this ends by
-/// the clock: its question would be due with the report that the task runs.
+/// The leader asks so long before the end of a watch, so that the answer delays no rollout.
 const ASK_AHEAD: Duration = Duration::from_millis(200);
 /// A new task may pass a readiness or startup check within milliseconds, and crash at once.
 const AFTER_FIRST_PROBE: Duration = Duration::from_millis(200);
@@ -37,7 +36,7 @@ pub(super) fn ask(scratch: &mut Scratch, id: ServiceId, now: Timestamp, wake: &m
     for task in Vec::from_iter(new.cloned()) {
         let node = task.node.and_then(|node| scratch.node(node));
         let is_watched = (task.is_watched || task.running_at.is_none())
-            && config.monitor_or_default() > ASK_AHEAD
+            && !config.monitor_or_default().is_zero()
             && node.is_none_or(|node| node.description.level > Level::new(8));
         let due = watched_since(&service, config, &task) + config.monitor_or_default() - ASK_AHEAD;
         let due = (is_watched && task.running_at.is_some()).then_some(due);
