@@ -212,7 +212,7 @@ classify! {
     types::NodeUse { cpu, memory }
     types::Service {
         id, meta, spec, spec_version, previous_spec, update, ports, vips, name_vips, status, previous_version, made, history, scaled, failed_versions, restored_version, is_dropped, undone_jobs, stopped_at_ms,
-        image_choices,
+        image_choices, unstarted_versions,
         repeated_version, owner, job, tally, is_asleep, is_stopped, started_at_ms, oldest_revision, route_handovers, earlier_authorities, login_moves, guard_wait,
         restart_version, stop_timeout, is_health_rule_known, unbudgeted_version, has_added_replicas, shared_ports, shared_udp_ports, opened_ports, path_homes, named_copies: nothing
     }

@@ -559,6 +559,44 @@ fn the_next_migration_does_not_release_the_version_of_a_failed_one() {
     }
 }
 
+fn steer(sim: &mut Sim, name: &str, how: Steer) {
+    sim.admit(admit::steer_rollout(&sim.state, name, None, how, sim.now));
+}
+
+#[test]
+fn a_paused_rollout_holds_the_version_of_a_failed_migration_until_it_goes_on() {
+    for mode in &MODES {
+        let mut sim = deployed(&shop(mode, ["db", "1", "bad"]));
+        end(&mut sim, (JOB, 1), TaskState::Failed);
+        // The record outlives a further deploy.
+        deploy(&mut sim, &shop(mode, ["db", "2", "other"]));
+        deploy(&mut sim, &shop(mode, ["db", "2", "good"]));
+        steer(&mut sim, "shop_app", Steer::Pause);
+        end(&mut sim, (JOB, 1), TaskState::Complete);
+        sim.run(60);
+        assert!(images(&sim, "shop_app").is_empty(), "{mode:?}");
+        steer(&mut sim, "shop_app", Steer::Resume);
+        sim.run(20);
+        assert_eq!(images(&sim, "shop_app"), ["good"], "{mode:?}");
+    }
+}
+
+#[test]
+fn a_paused_rollout_does_not_hold_a_version_that_had_run() {
+    for mode in &MODES {
+        let mut sim = deployed(&shop(mode, ["db", "1", "old"]));
+        end(&mut sim, (JOB, 1), TaskState::Complete);
+        sim.run(20);
+        deploy(&mut sim, &shop(mode, ["db", "2", "new"]));
+        steer(&mut sim, "shop_app", Steer::Pause);
+        end(&mut sim, (JOB, 1), TaskState::Complete);
+        end(&mut sim, ("shop_app", 1), TaskState::Failed);
+        sim.run(60);
+        assert!(service(&sim, "shop_app").unstarted_versions.is_empty());
+        assert_eq!(images(&sim, "shop_app"), ["old"], "{mode:?}");
+    }
+}
+
 #[test]
 fn a_renamed_migration_waits_for_the_attempt_under_its_earlier_name() {
     for mode in &MODES {

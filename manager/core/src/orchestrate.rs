@@ -357,7 +357,7 @@ fn fill_slot(
     if run_at > now {
         wake.at(run_at);
     }
-    let held = dependencies::task_is_blocked(scratch, service.id, &spec);
+    let held = dependencies::task_is_blocked(scratch, service, &spec, version);
     let desired = if run_at > now || busy || held || slot_order::takes_turns(service, tasks) {
         DesiredState::Ready
     } else {

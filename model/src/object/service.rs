@@ -42,6 +42,8 @@ pub struct Service {
     pub image_choices: BTreeMap<String, Timestamp>,
     /// The numbers of the last replaced specs that had failed by then: their tasks crashed, or their rollout had a failed slot.
     pub failed_versions: Vec<u64>,
+    /// The numbers of replaced specs that await a migration and had not run by then. No later migration releases their tasks.
+    pub unstarted_versions: Vec<u64>,
     /// Number of a restored spec of a job that must not run again. The next plan records its earlier result.
     pub restored_version: Option<u64>,
     /// Whether a prune has left this job only for its running attempts. It begins no further one until a deploy has it again.
@@ -189,6 +191,7 @@ impl Service {
             history: Vec::new(),
             image_choices: BTreeMap::new(),
             failed_versions: Vec::new(),
+            unstarted_versions: Vec::new(),
             restored_version: None,
             is_dropped: false,
             undone_jobs: Vec::new(),

@@ -42,7 +42,7 @@ checked_messages! {
         id, meta, owner, spec, spec_version, previous_spec, previous_version, repeated_version, history, update, scaled, job, image_choices,
         is_asleep, is_stopped, restart_version, stop_timeout, is_health_rule_known, unbudgeted_version, has_added_replicas,
         opened_ports, oldest_revision, failed_versions, restored_version, is_dropped, undone_jobs, path_homes, named_copies, route_handovers, earlier_authorities, login_moves,
-        guard_wait;
+        guard_wait, unstarted_versions;
         origin: made, started_at: started_at_ms, stopped_at: stopped_at_ms
     }
     write {

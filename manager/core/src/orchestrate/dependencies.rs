@@ -23,19 +23,25 @@ use crate::state::migrations::{
 };
 use crate::state::{Kind, Scratch, State};
 
-/// Whether a task with this spec must wait for a dependency: no other task of its service runs, and a dependency is not
-/// satisfied. A dependency that fails later stops no task, and does not keep a spec that has run from starting again.
+/// Whether a task with this spec, which has the number `version`, must wait for a dependency: no other task of its service runs, and a
+/// dependency is not satisfied. A dependency that fails later stops no task, and does not keep a spec that has run from starting again.
 ///
 /// A run of a job also waits for the rollouts of its dependencies, because a job has no rollout of its own that would
 /// wait.
-pub(super) fn task_is_blocked(scratch: &mut Scratch, id: ServiceId, spec: &TaskSpec) -> bool {
+pub(super) fn task_is_blocked(
+    scratch: &mut Scratch,
+    service: &Service,
+    spec: &TaskSpec,
+    version: u64,
+) -> bool {
+    let id = service.id;
     if next_attempt_waits(scratch, id, spec).is_some() {
         return true;
     }
     if spec.depends_on.is_empty() {
         return false;
     }
-    if is_superseded(scratch, id, spec) {
+    if is_superseded(service, spec, version) {
         return true;
     }
     let why = match running(scratch, id) {
@@ -45,16 +51,10 @@ pub(super) fn task_is_blocked(scratch: &mut Scratch, id: ServiceId, spec: &TaskS
     is_blocked(scratch, why)
 }
 
-/// Whether a spec awaits a migration, has not run, and is being replaced. The next migration is not its own, so only the rollout may
-/// give its slots a running task. A paused rollout holds nothing back, because the history of tasks may have forgotten a run.
-pub(super) fn is_superseded(state: &State, id: ServiceId, spec: &TaskSpec) -> bool {
-    (spec.depends_on.iter()).any(|on| on.condition == DependencyCondition::Completed)
-        && state.service(id).is_some_and(|service| {
-            service.job.is_none()
-                && is_rolling(service)
-                && !service.spec.task.runs_like(spec)
-                && !has_run(state, service, spec)
-        })
+/// Whether the spec with this number was replaced before it had run behind its migration. The next migration is not its own, so only
+/// the rollout may give its slots a running task.
+pub(super) fn is_superseded(service: &Service, spec: &TaskSpec, version: u64) -> bool {
+    service.unstarted_versions.contains(&version) && !service.spec.task.runs_like(spec)
 }
 
 /// Why a job begins no attempt, even beside its other tasks: it is dropped, an outdated attempt or a former migration still runs, or
@@ -270,7 +270,7 @@ pub(super) fn rollout_is_blocked(
         let why = check_rollout(scratch, service);
         return is_blocked(scratch, why);
     }
-    task_is_blocked(scratch, service.id, spec)
+    task_is_blocked(scratch, service, spec, service.spec_version)
 }
 
 /// Whether `why` contains a reason to wait. If not, the objects that prove it must be unchanged when the transaction is
@@ -299,11 +299,11 @@ pub fn task_waits(state: &State, task: &Task) -> Option<String> {
     if let Some(why) = next_attempt_waits(state, task.service, &task.spec) {
         return Some(why);
     }
-    if is_superseded(state, task.service, &task.spec) {
-        let why = state
-            .service(task.service)
-            .and_then(|own| rollout_waits(state, own));
-        return why.or_else(|| Some("it waits for the rollout, which replaces its version".into()));
+    if let Some(service) = state.service(task.service)
+        && is_superseded(service, &task.spec, task.spec_version)
+    {
+        let why = "its version was replaced before it had run, so it waits for the rollout";
+        return rollout_waits(state, service).or_else(|| Some(why.into()));
     }
     if task.spec.depends_on.is_empty() || running(state, task.service).is_some() {
         return None;

@@ -420,7 +420,7 @@ impl<'a> RunSlots<'a> {
                 Some(other) => (other.spec.clone(), other.spec_version),
                 None => (scratch.parts_of(&self.service.spec).0, self.service.spec_version),
             };
-            let held = dependencies::task_is_blocked(scratch, self.service.id, &spec.0);
+            let held = dependencies::task_is_blocked(scratch, self.service, &spec.0, spec.1);
             let desired = if run_at > now || busy || held {
                 DesiredState::Ready
             } else {

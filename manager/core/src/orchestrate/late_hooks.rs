@@ -39,7 +39,7 @@ pub(super) fn is_blocked(
     wake: &mut Wake,
 ) -> bool {
     if !scratch.is_hook(service) {
-        return task_is_blocked(scratch, service.id, &waiting.spec);
+        return task_is_blocked(scratch, service, &waiting.spec, waiting.spec_version);
     }
     let mut spec = TaskSpec::clone(&waiting.spec);
     spec.depends_on.retain(|on| {
@@ -47,5 +47,5 @@ pub(super) fn is_blocked(
         wake.at_some(end.filter(|at| *at > now));
         end.is_none_or(|at| at > now)
     });
-    task_is_blocked(scratch, service.id, &spec)
+    task_is_blocked(scratch, service, &spec, waiting.spec_version)
 }

@@ -67,7 +67,7 @@ pub(super) fn drive(
     for (slot, task, most) in waiting {
         if busy >= most
             || stays_for_attempt(scratch, &task).is_some()
-            || dependencies::task_is_blocked(scratch, service.id, &task.spec)
+            || dependencies::task_is_blocked(scratch, service, &task.spec, task.spec_version)
         {
             continue;
         }

@@ -1,5 +1,6 @@
 //! Replaces the spec of a service, and keeps the old spec for rollbacks.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use model::object::{REVISIONS_MAX, RevisionOrigin, Service, UpdateState, UpdateStatus};
@@ -29,6 +30,7 @@ pub(crate) fn made(cause: &str, at: Timestamp) -> RevisionOrigin {
 /// change during a bad rollout does not make the bad spec the target of a rollback.
 pub(crate) fn begin(scratch: &mut Scratch, id: ServiceId, spec: ServiceSpec, now: Timestamp) {
     note_failure(scratch, id, now);
+    note_unstarted(scratch, id);
     if scratch
         .service(id)
         .is_some_and(|s| scaled_like(&s.spec, &spec) != spec)
@@ -75,6 +77,7 @@ pub(crate) fn resumed(paused: &UpdateStatus, now: Timestamp) -> UpdateStatus {
 /// incomplete, because a rollout knows its tasks by the number of the revision.
 pub(crate) fn replace(scratch: &mut Scratch, id: ServiceId, spec: ServiceSpec, now: Timestamp) {
     note_failure(scratch, id, now);
+    note_unstarted(scratch, id);
     scratch.edit_service(id, |s| {
         let is_asleep = s.is_asleep && s.spec.mode == spec.mode && s.spec.autoscale == spec.autoscale;
         supersede(s, spec, made("update", now), true);
@@ -93,6 +96,31 @@ fn note_failure(scratch: &mut Scratch, id: ServiceId, now: Timestamp) {
                 .retain(|old| s.spec_version - old < REVISIONS_MAX as u64);
             s.failed_versions.push(s.spec_version);
         });
+    }
+}
+
+/// Remembers whether the present spec of a service awaits a migration and has not run, before another one replaces it. Later, the
+/// history of tasks may have forgotten a run.
+fn note_unstarted(scratch: &mut Scratch, id: ServiceId) {
+    let Some(service) = scratch.service(id).filter(|s| s.job.is_none()) else {
+        return;
+    };
+    let spec = &service.spec.task;
+    let is_unstarted = (spec.depends_on.iter()).any(|on| on.condition == DependencyCondition::Completed)
+        && !has_run(scratch, service, spec);
+    let of_tasks = scratch.tasks_of_service(id).map(|t| (&*t.spec, t.spec_version));
+    let previous = (service.previous_spec.iter()).map(|earlier| (&earlier.task, service.previous_number()));
+    let in_use = of_tasks.chain(previous).chain([(spec, service.spec_version)]);
+    let unstarted = in_use.filter(|(other, version)| {
+        if other.runs_like(spec) {
+            is_unstarted
+        } else {
+            service.unstarted_versions.contains(version)
+        }
+    });
+    let versions = Vec::from_iter(BTreeSet::from_iter(unstarted.map(|(_, version)| version)));
+    if versions != service.unstarted_versions {
+        scratch.edit_service(id, |s| s.unstarted_versions = versions);
     }
 }
 
@@ -263,6 +291,7 @@ pub fn roll_back(
         message = format!("{message}; {why}");
     }
     note_failure(scratch, id, now);
+    note_unstarted(scratch, id);
     note_undone(scratch, &spec.name, true);
     scratch.edit_service(id, |s| {
         s.undone_jobs.clear();

@@ -706,7 +706,8 @@ fn begin(
     // from the new one. So does a slot whose version may not start any more.
     let is_ordered = service.spec.slots.is_ordered();
     let is_held_back = |task: &Task| {
-        task.desired == DesiredState::Ready && dependencies::is_superseded(scratch, service.id, &task.spec)
+        task.desired == DesiredState::Ready
+            && dependencies::is_superseded(service, &task.spec, task.spec_version)
     };
     let skips_turn = |tasks: &SlotTasks| {
         if is_ordered {
