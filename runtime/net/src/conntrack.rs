@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
 use tokio::sync::oneshot::error::TryRecvError;
-use tokio::sync::{Mutex, oneshot};
+use tokio::sync::{Mutex, oneshot, watch};
 
 use crate::error::{NetError, failed_to};
 use crate::family::Family;
@@ -30,6 +30,8 @@ const PAUSE: u32 = 4;
 const PAUSE_MAX: Duration = Duration::from_millis(100);
 /// How long a UDP server that was taken away may answer before it is stopped. A program may end at once at its stop signal.
 const LAST_ANSWERS: Duration = Duration::from_millis(250);
+/// After this time, no answers of a backend are kept any more, even if its request has waited for the thread.
+const MOVE_OVER: Duration = Duration::from_secs(2 * conntrack::ANSWERS_KEPT_SECONDS as u64);
 
 /// Receives the result after the conntrack thread has finished a request.
 pub(crate) type Done = oneshot::Receiver<Result<(), NetError>>;
@@ -74,34 +76,30 @@ impl LostServers {
     }
 }
 
-/// The old backends whose answers still reach their clients.
-#[derive(Debug, Default)]
-struct KeptAnswers {
-    /// The last zone for [`conntrack::keep_answers`].
-    zone: u16,
-    /// Each backend, with the time at which its clients have moved.
-    moved_at: BTreeMap<IpAddr, Instant>,
+/// What the conntrack thread remembers of the UDP flows that it has moved.
+struct Moves {
+    /// The zone for the next call of [`conntrack::keep_answers`].
+    zone: NonZeroU16,
+    /// When the last move has ended.
+    ended_at: watch::Sender<Option<Instant>>,
 }
 
-impl KeptAnswers {
-    /// Takes note that the clients of these backends move now, and forgets the backends whose flows have expired.
-    fn note(&mut self, backends: &BTreeSet<IpAddr>) {
-        let (now, kept_for) = (
-            Instant::now(),
-            Duration::from_secs(conntrack::ANSWERS_KEPT_SECONDS.into()),
-        );
-        self.moved_at.retain(|_, at| now < *at + kept_for);
-        self.moved_at
-            .extend(backends.iter().map(|backend| (*backend, now)));
-    }
-
-    fn next_zone(&mut self) -> NonZeroU16 {
-        self.zone = self.zone.wrapping_add(1);
-        NonZeroU16::new(self.zone).unwrap_or(NonZeroU16::MAX)
+impl Moves {
+    /// Moves the UDP flows to `servers`. Each flow is tried, also after a failure.
+    fn keep_answers(
+        &mut self,
+        socket: &mut Socket,
+        flows: &[Flow],
+        servers: &BTreeSet<IpAddr>,
+    ) -> io::Result<()> {
+        let old = (flows.iter()).filter(|flow| flow.is_udp() && servers.contains(&flow.server));
+        let each = old.map(|flow| conntrack::keep_answers(socket, flow, self.zone));
+        let moved = each.fold(Ok(()), Result::and);
+        self.zone = self.zone.checked_add(1).unwrap_or(NonZeroU16::MIN);
+        self.ended_at.send_replace(Some(Instant::now()));
+        moved
     }
 }
-
-type SharedAnswers = Arc<parking_lot::Mutex<KeptAnswers>>;
 
 /// The tracked connections of one network namespace. All clones use the same conntrack thread.
 #[derive(Debug, Clone)]
@@ -109,7 +107,10 @@ pub(crate) struct Conntrack {
     requests: mpsc::Sender<Request>,
     /// The last removal of flows to old backends, until a caller has seen its end. Removals end in the order in which they began.
     old_flows: Arc<ArcSwap<Mutex<Option<oneshot::Receiver<()>>>>>,
-    kept: SharedAnswers,
+    /// The old backends whose answers may still reach their clients, each with the time of its request.
+    moved: Arc<parking_lot::Mutex<BTreeMap<IpAddr, Instant>>>,
+    /// When the thread has last moved the flows of such backends.
+    last_move: watch::Receiver<Option<Instant>>,
 }
 
 impl Conntrack {
@@ -117,8 +118,11 @@ impl Conntrack {
     /// dropped.
     pub(crate) fn start(namespace: File) -> Result<Self, NetError> {
         let (requests, queue) = mpsc::channel();
-        let kept = SharedAnswers::default();
-        let kept_by_thread = kept.clone();
+        let (ended_at, last_move) = watch::channel(None);
+        let mut moves = Moves {
+            zone: NonZeroU16::MIN,
+            ended_at,
+        };
         let run = move || {
             let opened = sys::enter(&namespace).and_then(|()| Socket::netfilter());
             drop(namespace);
@@ -127,7 +131,7 @@ impl Conntrack {
                 let more = queue.try_iter().take(REQUESTS_MAX - 1);
                 let all: Vec<Request> = [first].into_iter().chain(more).collect();
                 let (began, is_busy) = (Instant::now(), all.len() > FEW_REQUESTS);
-                answer(&mut socket, all, &kept_by_thread);
+                answer(&mut socket, all, &mut moves);
                 if is_busy {
                     std::thread::sleep((began.elapsed() * PAUSE).min(PAUSE_MAX));
                 }
@@ -138,7 +142,8 @@ impl Conntrack {
         Ok(Self {
             requests,
             old_flows: Arc::default(),
-            kept,
+            moved: Arc::default(),
+            last_move,
         })
     }
 
@@ -149,7 +154,9 @@ impl Conntrack {
         }
         let (done, result) = oneshot::channel();
         let request = if may_answer {
-            self.kept.lock().note(&backends);
+            let mut moved = self.moved.lock();
+            moved.retain(|_, at| at.elapsed() < MOVE_OVER);
+            moved.extend(backends.iter().map(|backend| (*backend, Instant::now())));
             Request::KeepAnswers(backends, done)
         } else {
             Request::ForgetServers(backends, Stale::Datagrams, done)
@@ -159,10 +166,10 @@ impl Conntrack {
         }
     }
 
-    /// Removes the flows that carry only answers of these backends, and waits for that. Call it before they get clients again:
-    /// beside such a flow, the kernel would give its client another source port.
+    /// Removes all UDP flows to those of these backends whose answers are kept, and waits for that. Call it before they get clients
+    /// again: beside a flow that carries only answers, the kernel would give its client another source port.
     pub(crate) fn take_back(&self, mut backends: BTreeSet<IpAddr>) {
-        backends.retain(|backend| self.kept.lock().moved_at.remove(backend).is_some());
+        backends.retain(|backend| self.moved.lock().remove(backend).is_some());
         if backends.is_empty() {
             return;
         }
@@ -182,13 +189,7 @@ impl Conntrack {
             *last = None;
         }
         // A timer for a time that has passed still waits for the next tick.
-        let end = self
-            .kept
-            .lock()
-            .moved_at
-            .values()
-            .max()
-            .map(|at| *at + LAST_ANSWERS);
+        let end = self.last_move.borrow().map(|at| at + LAST_ANSWERS);
         if let Some(end) = end.filter(|end| *end > Instant::now()) {
             tokio::time::sleep_until(end.into()).await;
         }
@@ -259,7 +260,7 @@ fn forget_without_read(socket: &mut Socket, requests: &mut [Request]) {
 }
 
 /// Answers all these requests with at most one read of the kernel's table.
-fn answer(socket: &mut Socket, mut requests: Vec<Request>, kept: &SharedAnswers) {
+fn answer(socket: &mut Socket, mut requests: Vec<Request>, moves: &mut Moves) {
     forget_without_read(socket, &mut requests);
     let servers: BTreeSet<IpAddr> = (requests.iter())
         .flat_map(|request| match request {
@@ -308,24 +309,13 @@ fn answer(socket: &mut Socket, mut requests: Vec<Request>, kept: &SharedAnswers)
                 let _ = done.send(each.collect());
             }
             Request::KeepAnswers(servers, done) => {
-                let zone = kept.lock().next_zone();
                 let moved = listed().and_then(|flows| {
-                    let old = (flows.iter()).filter(|flow| flow.is_udp() && servers.contains(&flow.server));
-                    // Each flow is tried, also after a failure.
-                    let each = old.map(|flow| conntrack::keep_answers(socket, flow, zone));
-                    (each.fold(Ok(()), Result::and)).map_err(failed_to("move tracked flows"))
+                    (moves.keep_answers(socket, flows, &servers)).map_err(failed_to("move tracked flows"))
                 });
                 if let Err(error) = moved {
                     let error: &dyn std::error::Error = &error;
                     tracing::warn!(error, "UDP clients of a task that stops may lose answers");
                 }
-                // A backend that was taken back meanwhile must not be noted again.
-                let mut kept = kept.lock();
-                let times = kept
-                    .moved_at
-                    .iter_mut()
-                    .filter(|(server, _)| servers.contains(server));
-                times.for_each(|(_, at)| *at = Instant::now());
                 let _ = done.send(());
             }
             Request::IsConnected(servers, done) => {

@@ -961,7 +961,10 @@ fn a_udp_server_that_is_taken_away_can_answer_its_last_datagram() {
                 client.send(b"?").unwrap();
                 server.recv_from(&mut [0]).unwrap().1
             };
+            let began = std::time::Instant::now();
             let askers = Vec::from_iter(servers.iter().zip(2..).map(|(server, last)| ask(server, last)));
+            // Each of three servers has had 250 ms for its last answers.
+            assert!(began.elapsed() >= Duration::from_millis(750));
             for (number, (server, asker)) in (0..).zip(servers.iter().zip(&askers)) {
                 server.send_to(&[number], asker).unwrap();
                 let mut answer = [9];
