@@ -424,6 +424,15 @@ fn a_rollback_at_the_deadline_names_the_task_that_was_late() {
 }
 
 #[test]
+fn a_timeout_behind_a_waiting_task_names_the_command_that_explains_it() {
+    let mut sim = Sim::new(1);
+    let own = create(&mut sim, spec("slow", 1));
+    let end = wait(&mut sim, &own, 700);
+    assert_eq!(end.outcome, TimedOut, "{end:?}");
+    assert!(end.next.starts_with("`rswarm service why web`"), "{end:?}");
+}
+
+#[test]
 fn a_migration_that_is_rolled_back_does_not_release_the_new_application() {
     let (mut sim, mut services) = (with_shop(), shop("crash", "two"));
     services[0].update.failure_action = FailureAction::Rollback;
@@ -775,6 +784,10 @@ fn a_new_guard_has_no_success_while_a_proxy_lacks_it() {
             assert_ne!(waiting.outcome, Succeeded, "{waiting:?}");
             let ended = wait(&mut sim, &change, 130);
             assert_eq!(ended.outcome, TimedOut, "{ended:?}");
+            assert!(
+                !ended.next.contains("service why"),
+                "it explains only tasks: {ended:?}"
+            );
             let text = &ended.services[0].text;
             assert!(
                 text.starts_with("node n2 did not confirm the new login"),

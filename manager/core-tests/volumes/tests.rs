@@ -195,6 +195,19 @@ fn a_volume_outlives_its_service_and_is_neither_reset_nor_forgotten_while_in_use
 }
 
 #[test]
+fn a_volume_of_a_removed_service_names_the_task_that_still_has_it() {
+    let mut sim = Sim::new(1);
+    sim.create(service("web", 1, &["data"]));
+    sim.dead.insert(model::NodeId(1));
+    sim.remove_web();
+    let refusal = admit::remove_volumes(&sim.state, &sim.reports, &["data".into()]).unwrap_err();
+    assert!(
+        refusal.to_string().contains("is in use by task web.1"),
+        "{refusal}"
+    );
+}
+
+#[test]
 fn services_that_share_volumes_run_on_a_node_that_suits_them_all() {
     let mut sim = Sim::new(3);
     for spec in [

@@ -55,7 +55,7 @@ pub(crate) fn promote_and_demote(bed: &Bed) -> Outcome {
     let said = bed.refused(
         leader.number,
         &format!("node demote {}", other.name),
-        "is not demoted",
+        &format!("node {} is not demoted", other.name),
     )?;
     contains(&said.err, "quorum")?;
     bed.ok(leader.number, &format!("node demote {}", lost.name))?;

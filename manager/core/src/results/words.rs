@@ -484,10 +484,10 @@ pub(super) fn next(
         Outcome::Paused | Outcome::TimedOut if matches!(standing, ServiceStanding::Paused(_)) => {
             format!("deploy a corrected version, or try again with `rswarm service resume {name}`{or_back}")
         }
-        Outcome::TimedOut => {
+        Outcome::TimedOut if (state.tasks_of_service(service.id)).any(|t| t.is_live() && !t.is_ready()) => {
             format!("`rswarm service why {name}` tells what it waits for: correct that and {again}{or_back}")
         }
-        Outcome::Failed | Outcome::Paused => {
+        Outcome::Failed | Outcome::Paused | Outcome::TimedOut => {
             format!("correct the cause and {again}{or_back}")
         }
     }
