@@ -598,6 +598,42 @@ fn a_paused_rollout_does_not_hold_a_version_that_had_run() {
 }
 
 #[test]
+fn a_version_whose_migration_has_completed_is_not_held_although_it_still_pulls() {
+    for mode in &MODES {
+        let mut sim = deployed(&shop(mode, ["db", "1", "slow"]));
+        end(&mut sim, (JOB, 1), TaskState::Complete);
+        sim.run(1);
+        deploy(&mut sim, &shop(mode, ["db", "2", "new"]));
+        assert!(
+            service(&sim, "shop_app").unstarted_versions.is_empty(),
+            "{mode:?}"
+        );
+    }
+}
+
+#[test]
+fn no_held_task_outlives_a_rollout_that_goes_on_after_failures() {
+    for mode in &MODES {
+        let mut sim = deployed(&shop(mode, ["db", "1", "bad"]));
+        end(&mut sim, (JOB, 1), TaskState::Failed);
+        let mut next = shop(mode, ["db", "2", "slow"]);
+        next[2].update.failure_action = model::spec::FailureAction::Continue;
+        next[2].update.progress_deadline = Duration::from_secs(60);
+        deploy(&mut sim, &next);
+        end(&mut sim, (JOB, 1), TaskState::Complete);
+        sim.run(120);
+        let update = service(&sim, "shop_app").update.as_ref();
+        assert_eq!(update.map(|u| u.state), Some(UpdateState::Completed), "{mode:?}");
+        let live = sim.tasks("shop_app").into_iter().filter(|t| t.is_live());
+        assert_eq!(
+            Vec::from_iter(live.map(|t| &*t.spec.container.image)),
+            ["slow"],
+            "{mode:?}"
+        );
+    }
+}
+
+#[test]
 fn a_renamed_migration_waits_for_the_attempt_under_its_earlier_name() {
     for mode in &MODES {
         let mut all = shop(mode, ["db", "1", "app"]);

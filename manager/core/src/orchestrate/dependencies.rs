@@ -51,7 +51,7 @@ pub(super) fn task_is_blocked(
     is_blocked(scratch, why)
 }
 
-/// Whether the spec with this number was replaced before it had run behind its migration. The next migration is not its own, so only
+/// Whether the spec with this number was replaced while it waited for its migration. The next migration is not its own, so only
 /// the rollout may give its slots a running task.
 pub(super) fn is_superseded(service: &Service, spec: &TaskSpec, version: u64) -> bool {
     service.unstarted_versions.contains(&version) && !service.spec.task.runs_like(spec)
@@ -302,7 +302,7 @@ pub fn task_waits(state: &State, task: &Task) -> Option<String> {
     if let Some(service) = state.service(task.service)
         && is_superseded(service, &task.spec, task.spec_version)
     {
-        let why = "its version was replaced before it had run, so it waits for the rollout";
+        let why = "its version was replaced before its migration had completed, so it waits for the rollout";
         return rollout_waits(state, service).or_else(|| Some(why.into()));
     }
     if task.spec.depends_on.is_empty() || running(state, task.service).is_some() {

@@ -3,15 +3,16 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use model::object::{REVISIONS_MAX, RevisionOrigin, Service, UpdateState, UpdateStatus};
+use model::object::{REVISIONS_MAX, RevisionOrigin, Service, Task, UpdateState, UpdateStatus};
 use model::spec::{
     Dependency, DependencyCondition, STACK_LABEL, SecretRef, ServiceMode, ServiceSpec, TaskSpec,
     has_further_user,
 };
+use model::task_state::DesiredState;
 use model::{ServiceId, Timestamp};
 
 use super::copied_mounts::keep_followed_files;
-use super::dependencies::has_run;
+use super::dependencies::{has_run, holds};
 use crate::allocate;
 use crate::network::routes;
 use crate::schedule::{path_homes, writers};
@@ -99,15 +100,20 @@ fn note_failure(scratch: &mut Scratch, id: ServiceId, now: Timestamp) {
     }
 }
 
-/// Remembers whether the present spec of a service awaits a migration and has not run, before another one replaces it. Later, the
-/// history of tasks may have forgotten a run.
+/// Remembers whether the present spec of a service still waits for its migration, before another one replaces it. Later, the job
+/// tells only of the next migration, and the history of tasks may have forgotten a run.
 fn note_unstarted(scratch: &mut Scratch, id: ServiceId) {
     let Some(service) = scratch.service(id).filter(|s| s.job.is_none()) else {
         return;
     };
     let spec = &service.spec.task;
-    let is_unstarted = (spec.depends_on.iter()).any(|on| on.condition == DependencyCondition::Completed)
-        && !has_run(scratch, service, spec);
+    // The same deploy may have replaced the migration already.
+    let is_open =
+        |on: &Dependency| on.condition == DependencyCondition::Completed && !holds(scratch.origin(), on);
+    let is_released = |t: &Arc<Task>| t.desired == DesiredState::Running && t.spec.runs_like(spec);
+    let is_unstarted = spec.depends_on.iter().any(is_open)
+        && !has_run(scratch, service, spec)
+        && !scratch.tasks_of_service(id).any(is_released);
     let of_tasks = scratch.tasks_of_service(id).map(|t| (&*t.spec, t.spec_version));
     let previous = (service.previous_spec.iter()).map(|earlier| (&earlier.task, service.previous_number()));
     let in_use = of_tasks.chain(previous).chain([(spec, service.spec_version)]);

@@ -687,6 +687,11 @@ fn make_room(
     }
 }
 
+/// Whether a task waits, and its version may not start any more.
+fn is_held_back(service: &Service, task: &Task) -> bool {
+    task.desired == DesiredState::Ready && dependencies::is_superseded(service, &task.spec, task.spec_version)
+}
+
 /// Creates new tasks in as many slots as the settings `parallelism`, `delay` and `monitor` allow.
 #[expect(clippy::too_many_arguments, reason = "the rollout's whole view")]
 fn begin(
@@ -705,10 +710,6 @@ fn begin(
     // A task without a node serves no clients, so its slot changes at once. Otherwise the old spec could take free room
     // from the new one. So does a slot whose version may not start any more.
     let is_ordered = service.spec.slots.is_ordered();
-    let is_held_back = |task: &Task| {
-        task.desired == DesiredState::Ready
-            && dependencies::is_superseded(service, &task.spec, task.spec_version)
-    };
     let skips_turn = |tasks: &SlotTasks| {
         if is_ordered {
             slot_order::needs_repair(service, tasks)
@@ -717,7 +718,7 @@ fn begin(
                 || tasks
                     .iter()
                     .rfind(|t| t.is_live())
-                    .is_some_and(|t| is_held_back(t))
+                    .is_some_and(|t| is_held_back(service, t))
         }
     };
     let (at_once, waiting): (Vec<SlotKey>, Vec<SlotKey>) =
@@ -871,7 +872,11 @@ fn complete(scratch: &mut Scratch, service: &Service, status: &UpdateStatus, war
     if !warning.is_empty() {
         message = format!("{message}; {warning}");
     }
-    // If the rollout gave up on a new task, the old task continues.
+    // If the rollout gave up on a new task, the old task continues, unless it may never start.
+    let held = (scratch.tasks_of_service(service.id)).filter(|t| is_held_back(service, t));
+    for id in Vec::from_iter(held.map(|t| t.id)) {
+        scratch.edit_task(id, |t| t.desired = DesiredState::Shutdown);
+    }
     drop_prepared(scratch, service);
     scratch.edit_service(service.id, |s| {
         s.shared_ports.clear();
