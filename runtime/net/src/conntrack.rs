@@ -85,7 +85,7 @@ struct Moves {
 }
 
 impl Moves {
-    /// Moves the UDP flows to `servers`. Each flow is tried, also after a failure.
+    /// Moves the UDP clients away from `servers`. Each flow is tried, also after a failure.
     fn keep_answers(
         &mut self,
         socket: &mut Socket,
@@ -169,7 +169,8 @@ impl Conntrack {
     /// Removes all UDP flows to those of these backends whose answers are kept, and waits for that. Call it before they get clients
     /// again: beside a flow that carries only answers, the kernel would give its client another source port.
     pub(crate) fn take_back(&self, mut backends: BTreeSet<IpAddr>) {
-        backends.retain(|backend| self.moved.lock().remove(backend).is_some());
+        backends
+            .retain(|backend| (self.moved.lock().remove(backend)).is_some_and(|at| at.elapsed() < MOVE_OVER));
         if backends.is_empty() {
             return;
         }
