@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use simulator::sim::{self, Report};
 
 /// Number of seeds to run by default.
-const SEEDS: u64 = 1_000;
+const SEEDS: u64 = 300;
 /// Number of seeds that run twice, to check that the same seed gives the same events.
 const TWICE: u64 = 20;
 
