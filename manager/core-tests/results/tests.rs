@@ -478,6 +478,12 @@ fn nothing_passes_a_migration_that_was_rolled_back_alone() {
         wait(sim, &own, 40).outcome
     };
     assert_eq!(change_app(&mut sim, "three"), Failed);
+    // This service has no earlier version, so its task of the undone one still waits.
+    let mut spec = (*service_named(&sim.state, "shop_new").unwrap().spec).clone();
+    spec.task.container.image = "three".into();
+    change(&mut sim, "shop_new", |sim| {
+        admit::update_service(&sim.state, "shop_new", None, spec, sim.now)
+    });
     (0..15).for_each(|_| second(&mut sim));
     let started = sim.state.tasks().filter(|task| task.has_started());
     let images = Vec::from_iter(started.map(|task| task.spec.container.image.as_str()));
@@ -786,7 +792,7 @@ fn a_new_guard_has_no_success_while_a_proxy_lacks_it() {
             assert_eq!(ended.outcome, TimedOut, "{ended:?}");
             assert!(
                 !ended.next.contains("service why"),
-                "it explains only tasks: {ended:?}"
+                "it does not explain a late login: {ended:?}"
             );
             let text = &ended.services[0].text;
             assert!(

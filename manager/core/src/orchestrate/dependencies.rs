@@ -51,7 +51,7 @@ pub(super) fn task_is_blocked(
     is_blocked(scratch, why)
 }
 
-/// Whether the spec with this number was replaced while it waited for its migration. The next migration is not its own, so only
+/// Whether the spec with this number was replaced while it waited for its migration. The next migration may not be its own, so only
 /// the rollout may give its slots a running task.
 pub(super) fn is_superseded(service: &Service, spec: &TaskSpec, version: u64) -> bool {
     service.unstarted_versions.contains(&version) && !service.spec.task.runs_like(spec)

@@ -108,10 +108,14 @@ fn note_unstarted(scratch: &mut Scratch, id: ServiceId) {
     };
     let spec = &service.spec.task;
     // The same deploy may have replaced the migration already.
-    let is_open =
-        |on: &Dependency| on.condition == DependencyCondition::Completed && !holds(scratch.origin(), on);
+    let before = scratch.origin();
+    let is_undone = |job: &String| before.service(id).is_some_and(|s| s.undone_jobs.contains(job));
+    let is_open = |on: &Dependency| {
+        on.condition == DependencyCondition::Completed && (!holds(before, on) || is_undone(&on.service))
+    };
     let is_released = |t: &Arc<Task>| t.desired == DesiredState::Running && t.spec.runs_like(spec);
     let is_unstarted = spec.depends_on.iter().any(is_open)
+        && !service.is_asleep
         && !has_run(scratch, service, spec)
         && !scratch.tasks_of_service(id).any(is_released);
     let of_tasks = scratch.tasks_of_service(id).map(|t| (&*t.spec, t.spec_version));
