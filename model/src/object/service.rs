@@ -42,7 +42,7 @@ pub struct Service {
     pub image_choices: BTreeMap<String, Timestamp>,
     /// The numbers of the last replaced specs that had failed by then: their tasks crashed, or their rollout had a failed slot.
     pub failed_versions: Vec<u64>,
-    /// The numbers of replaced specs that await a migration and had not run by then. No later migration releases their tasks.
+    /// The numbers of specs that were replaced while they waited for their migration. No later migration releases their tasks.
     pub unstarted_versions: Vec<u64>,
     /// Number of a restored spec of a job that must not run again. The next plan records its earlier result.
     pub restored_version: Option<u64>,

@@ -31,7 +31,7 @@ const PAUSE_MAX: Duration = Duration::from_millis(100);
 /// How long a UDP server that was taken away may answer before it is stopped. A program may end at once at its stop signal.
 const LAST_ANSWERS: Duration = Duration::from_millis(250);
 /// After this time, no answers of a backend are kept any more, even if its request has waited for the thread.
-const MOVE_OVER: Duration = Duration::from_secs(2 * conntrack::ANSWERS_KEPT_SECONDS as u64);
+const ANSWERS_EXPIRED: Duration = Duration::from_secs(2 * conntrack::ANSWERS_KEPT_SECONDS as u64);
 
 /// Receives the result after the conntrack thread has finished a request.
 pub(crate) type Done = oneshot::Receiver<Result<(), NetError>>;
@@ -155,7 +155,7 @@ impl Conntrack {
         let (done, result) = oneshot::channel();
         let request = if may_answer {
             let mut moved = self.moved.lock();
-            moved.retain(|_, at| at.elapsed() < MOVE_OVER);
+            moved.retain(|_, at| at.elapsed() < ANSWERS_EXPIRED);
             moved.extend(backends.iter().map(|backend| (*backend, Instant::now())));
             Request::KeepAnswers(backends, done)
         } else {
@@ -169,8 +169,9 @@ impl Conntrack {
     /// Removes all UDP flows to those of these backends whose answers are kept, and waits for that. Call it before they get clients
     /// again: beside a flow that carries only answers, the kernel would give its client another source port.
     pub(crate) fn take_back(&self, mut backends: BTreeSet<IpAddr>) {
-        backends
-            .retain(|backend| (self.moved.lock().remove(backend)).is_some_and(|at| at.elapsed() < MOVE_OVER));
+        backends.retain(|backend| {
+            (self.moved.lock().remove(backend)).is_some_and(|at| at.elapsed() < ANSWERS_EXPIRED)
+        });
         if backends.is_empty() {
             return;
         }

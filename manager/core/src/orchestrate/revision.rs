@@ -30,8 +30,7 @@ pub(crate) fn made(cause: &str, at: Timestamp) -> RevisionOrigin {
 /// Starts the rollout of a new spec. A rollback returns to the last spec that was rolled out completely. So a second
 /// change during a bad rollout does not make the bad spec the target of a rollback.
 pub(crate) fn begin(scratch: &mut Scratch, id: ServiceId, spec: ServiceSpec, now: Timestamp) {
-    note_failure(scratch, id, now);
-    note_unstarted(scratch, id);
+    note_outcome(scratch, id, now);
     if scratch
         .service(id)
         .is_some_and(|s| scaled_like(&s.spec, &spec) != spec)
@@ -77,13 +76,18 @@ pub(crate) fn resumed(paused: &UpdateStatus, now: Timestamp) -> UpdateStatus {
 /// Makes a revision of a spec that needs no other tasks. A rollback returns to the spec before it. No rollout may be
 /// incomplete, because a rollout knows its tasks by the number of the revision.
 pub(crate) fn replace(scratch: &mut Scratch, id: ServiceId, spec: ServiceSpec, now: Timestamp) {
-    note_failure(scratch, id, now);
-    note_unstarted(scratch, id);
+    note_outcome(scratch, id, now);
     scratch.edit_service(id, |s| {
         let is_asleep = s.is_asleep && s.spec.mode == spec.mode && s.spec.autoscale == spec.autoscale;
         supersede(s, spec, made("update", now), true);
         (s.update, s.is_asleep) = (None, is_asleep);
     });
+}
+
+/// Records what became of the present spec of a service. Call it before another spec replaces it.
+fn note_outcome(scratch: &mut Scratch, id: ServiceId, now: Timestamp) {
+    note_failure(scratch, id, now);
+    note_unstarted(scratch, id);
 }
 
 /// Remembers whether the present spec of a service has failed, before another one replaces it.
@@ -300,8 +304,7 @@ pub fn roll_back(
     for why in &warnings {
         message = format!("{message}; {why}");
     }
-    note_failure(scratch, id, now);
-    note_unstarted(scratch, id);
+    note_outcome(scratch, id, now);
     note_undone(scratch, &spec.name, true);
     scratch.edit_service(id, |s| {
         s.undone_jobs.clear();
