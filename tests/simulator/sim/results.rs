@@ -61,6 +61,7 @@ impl ResultLedger {
     /// Takes note of a log entry. `state` is the state after it.
     pub(super) fn note(&mut self, state: &State, changes: &Changes) {
         let newest = |stack: &str| Some((stack.to_owned(), state.stack(stack)?.history.last()?.number));
+        let writes_stack = (changes.items.iter()).any(|c| matches!(c.after, Some(Object::Stack(_))));
         for change in &changes.items {
             match (&change.before, &change.after) {
                 (None, Some(Object::Task(task))) => {
@@ -71,7 +72,10 @@ impl ResultLedger {
                     if let Some(revision) = object.stack().filter(|_| !is_same).and_then(newest) {
                         self.unproven.insert(service.id, revision.1);
                         let own = self.promised.entry(revision).or_default();
-                        own.insert(service.id, service.clone());
+                        // A restart writes no revision, and the last one may be about other services.
+                        if writes_stack || own.contains_key(&service.id) {
+                            own.insert(service.id, service.clone());
+                        }
                     }
                 }
                 (_, Some(Object::Stack(stack))) => {
