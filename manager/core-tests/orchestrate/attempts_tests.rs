@@ -604,11 +604,90 @@ fn a_version_whose_migration_has_completed_is_not_held_although_it_still_pulls()
         end(&mut sim, (JOB, 1), TaskState::Complete);
         sim.run(1);
         deploy(&mut sim, &shop(mode, ["db", "2", "new"]));
-        assert!(
-            service(&sim, "shop_app").unstarted_versions.is_empty(),
-            "{mode:?}"
-        );
+        assert_eq!(service(&sim, "shop_app").unstarted_versions, [2], "{mode:?}");
     }
+}
+
+#[test]
+fn a_slot_whose_old_task_still_stops_gets_its_successor_in_spite_of_the_next_deploy() {
+    let files = |job, app| {
+        let mut all = shop(&MODES[0], ["db", job, app]);
+        all[2].mode = ServiceMode::Replicated { replicas: 2 };
+        all[2].update.order = UpdateOrder::StopFirst;
+        all
+    };
+    let mut sim = deployed(&files("exit", "old"));
+    deploy(&mut sim, &files("2", "new"));
+    end(&mut sim, (JOB, 1), TaskState::Complete);
+    for _ in 0..10 {
+        sim.settle();
+        if images(&sim, "shop_app") == ["old"] {
+            break;
+        }
+        sim.agents();
+    }
+    assert_eq!(images(&sim, "shop_app"), ["old"]);
+    deploy(&mut sim, &files("3", "next"));
+    assert_eq!(images(&sim, "shop_app").len(), 2);
+}
+
+/// Changes the image of one service, as `service update` does, and lets 20 s pass.
+fn update_alone(sim: &mut Sim, name: &str, image: &str) {
+    let mut spec = (*service(sim, name).spec).clone();
+    spec.task.container.image = image.into();
+    sim.admit(admit::update_service(&sim.state, name, None, spec, sim.now));
+    sim.run(20);
+}
+
+/// Ends the running attempt of the migration, and lets 20 s pass.
+fn complete_migration(sim: &mut Sim) {
+    end(sim, (JOB, 1), TaskState::Complete);
+    sim.run(20);
+}
+
+fn roll_migration_back(sim: &mut Sim) {
+    sim.admit(admit::rollback_service(&sim.state, JOB, None, None, sim.now));
+    sim.run(20);
+}
+
+#[test]
+fn a_version_that_has_served_is_not_held_after_its_tasks_are_forgotten() {
+    let mut sim = deployed(&shop(&MODES[1], ["db", "1", "app"]));
+    complete_migration(&mut sim);
+    scale(&mut sim, "shop_app", 0);
+    sim.run(20);
+    assert!(sim.tasks("shop_app").is_empty());
+    update_alone(&mut sim, JOB, "2");
+    scale(&mut sim, "shop_app", 1);
+    end(&mut sim, (JOB, 1), TaskState::Failed);
+    roll_migration_back(&mut sim);
+    complete_migration(&mut sim);
+    assert_eq!(images(&sim, "shop_app"), ["app"]);
+}
+
+#[test]
+fn a_restart_after_the_rollback_of_a_migration_releases_nothing() {
+    let files = |job| {
+        let [db, job, mut app] = shop(&MODES[1], ["db", job, "app"]);
+        let mut cache = spec("slow", 1);
+        cache.name = "shop_cache".into();
+        app.task.depends_on[0].restart = true;
+        app.task.depends_on.push(Dependency {
+            service: cache.name.clone(),
+            condition: DependencyCondition::Started,
+            ..Dependency::default()
+        });
+        [db, job, cache, app]
+    };
+    let mut sim = deployed(&files("1")[..2]);
+    end(&mut sim, (JOB, 1), TaskState::Complete);
+    deploy(&mut sim, &files("2"));
+    complete_migration(&mut sim);
+    roll_migration_back(&mut sim);
+    complete_migration(&mut sim);
+    update_alone(&mut sim, "shop_cache", "cache");
+    assert_eq!(images(&sim, "shop_cache"), ["cache"]);
+    assert!(images(&sim, "shop_app").is_empty());
 }
 
 #[test]

@@ -6,6 +6,7 @@ mod deadlines;
 pub mod dependencies;
 pub mod even_out;
 mod exited_ports;
+pub(crate) mod first_start;
 pub mod job;
 mod kept_files;
 mod late_hooks;
@@ -87,6 +88,7 @@ pub(crate) fn reconcile(
         watch::ask(scratch, id, now, &mut wake);
     }
     stop_timeout::hand_down(scratch, id);
+    first_start::note_started(scratch, id);
     wake.at
 }
 

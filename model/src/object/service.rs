@@ -42,13 +42,13 @@ pub struct Service {
     pub image_choices: BTreeMap<String, Timestamp>,
     /// The numbers of the last replaced specs that had failed by then: their tasks crashed, or their rollout had a failed slot.
     pub failed_versions: Vec<u64>,
-    /// The numbers of specs that were replaced while they waited for their migration. No later migration releases their tasks.
+    /// The numbers of the specs whose dependencies have never been met, and which have not run.
     pub unstarted_versions: Vec<u64>,
     /// Number of a restored spec of a job that must not run again. The next plan records its earlier result.
     pub restored_version: Option<u64>,
     /// Whether a prune has left this job only for its running attempts. It begins no further one until a deploy has it again.
     pub is_dropped: bool,
-    /// The awaited jobs that were rolled back alone before the present spec had run. Their earlier versions do not release it.
+    /// The awaited jobs that were rolled back alone before the first start of the present spec. Their earlier versions do not release it.
     pub undone_jobs: Vec<String>,
     /// The history has no revision below this number. The leader names it, because sizes differ between releases. 0: the leader
     /// has named none.

@@ -35,7 +35,7 @@ use crate::allocate;
 use crate::decision::{Admitted, Refusal, RefusalKind};
 use crate::network::routes::authorities;
 use crate::orchestrate::{
-    holds_slot, is_paused_by_failure, only_restarts, revision, route_ports, stop_exited_rivals,
+    first_start, holds_slot, is_paused_by_failure, only_restarts, revision, route_ports, stop_exited_rivals,
 };
 use crate::stacks::way_back::common_place;
 use crate::state::volumes::{host_name, node_argument};
@@ -133,13 +133,15 @@ pub(super) fn insert(
         created_at: now,
         updated_at: now,
     };
-    scratch.put(Object::Service(Arc::new(Service {
+    let mut service = Service {
         origin: Some(revision::made("create", now)),
         owner: owner::of_new(&spec.labels),
         endpoint,
         job,
         ..Service::new(id, meta, spec)
-    })));
+    };
+    service.unstarted_versions = first_start::of_new(&service);
+    scratch.put(Object::Service(Arc::new(service)));
     Ok(id)
 }
 

@@ -51,10 +51,13 @@ pub(super) fn task_is_blocked(
     is_blocked(scratch, why)
 }
 
-/// Whether the spec with this number was replaced while it waited for its migration. The next migration may not be its own, so only
-/// the rollout may give its slots a running task.
+/// Whether the spec with this number awaits a migration, and was replaced while it still waited. The next migration may not be its
+/// own, so only the rollout may give its slots a running task. A job has no rollout.
 pub(super) fn is_superseded(service: &Service, spec: &TaskSpec, version: u64) -> bool {
-    service.unstarted_versions.contains(&version) && !service.spec.task.runs_like(spec)
+    service.job.is_none()
+        && (spec.depends_on.iter()).any(|on| on.condition == DependencyCondition::Completed)
+        && service.unstarted_versions.contains(&version)
+        && !service.spec.task.runs_like(spec)
 }
 
 /// Why a job begins no attempt, even beside its other tasks: it is dropped, an outdated attempt or a former migration still runs, or
@@ -103,9 +106,7 @@ fn rollout_waits_for_attempt(state: &State, service: &Service) -> Option<String>
 /// # Errors
 /// The reason why the task must wait, as a text for the user.
 fn check_start(state: &State, id: ServiceId, spec: &TaskSpec) -> Result<Vec<Key>, String> {
-    state
-        .service(id)
-        .map_or(Ok(()), |s| check_not_undone(state, s, spec))?;
+    state.service(id).map_or(Ok(()), |s| check_not_undone(s, spec))?;
     if state.service(id).is_some_and(|s| s.spec.mode.is_job()) {
         check_not_changing(state, spec, is_rolling)?;
         return check_all(state, &spec.depends_on);
@@ -302,7 +303,7 @@ pub fn task_waits(state: &State, task: &Task) -> Option<String> {
     if let Some(service) = state.service(task.service)
         && is_superseded(service, &task.spec, task.spec_version)
     {
-        let why = "its version was replaced before its migration had completed, so it waits for the rollout";
+        let why = "its version needs a migration and was replaced while it still waited, so it waits for the rollout";
         return rollout_waits(state, service).or_else(|| Some(why.into()));
     }
     if task.spec.depends_on.is_empty() || running(state, task.service).is_some() {
@@ -349,25 +350,25 @@ fn check_all<'a>(
 
 /// Checks that all dependencies of a spec are satisfied and none of them is being changed. Returns the objects that
 /// prove it.
-fn check_rollout(state: &State, service: &Service) -> Result<Vec<Key>, String> {
+pub(super) fn check_rollout(state: &State, service: &Service) -> Result<Vec<Key>, String> {
     let spec = &service.spec.task;
     if spec.rules().starts_by_command && only_restarts(service) {
         check_not_changing(state, spec, is_rolling)?;
         return check_start(state, service.id, spec);
     }
     check_not_changing(state, spec, Service::is_between_specs)?;
-    check_not_undone(state, service, spec)?;
+    check_not_undone(service, spec)?;
     check_all(state, &spec.depends_on)
 }
 
 /// Checks that a spec which has yet to run does not await a migration that was rolled back without it.
-fn check_not_undone(state: &State, service: &Service, spec: &TaskSpec) -> Result<(), String> {
+fn check_not_undone(service: &Service, spec: &TaskSpec) -> Result<(), String> {
     let undone = spec
         .depends_on
         .iter()
         .find(|on| service.undone_jobs.contains(&on.service));
     undone
-        .filter(|_| service.spec.task.runs_like(spec) && !has_run(state, service, spec))
+        .filter(|_| service.spec.task.runs_like(spec))
         .map_or(Ok(()), |on| {
             Err(waits_for(
                 on,

@@ -1,18 +1,16 @@
 //! Replaces the spec of a service, and keeps the old spec for rollbacks.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use model::object::{REVISIONS_MAX, RevisionOrigin, Service, Task, UpdateState, UpdateStatus};
+use model::object::{REVISIONS_MAX, RevisionOrigin, Service, UpdateState, UpdateStatus};
 use model::spec::{
     Dependency, DependencyCondition, STACK_LABEL, SecretRef, ServiceMode, ServiceSpec, TaskSpec,
     has_further_user,
 };
-use model::task_state::DesiredState;
 use model::{ServiceId, Timestamp};
 
 use super::copied_mounts::keep_followed_files;
-use super::dependencies::{has_run, holds};
+use super::first_start;
 use crate::allocate;
 use crate::network::routes;
 use crate::schedule::{path_homes, writers};
@@ -30,18 +28,14 @@ pub(crate) fn made(cause: &str, at: Timestamp) -> RevisionOrigin {
 /// Starts the rollout of a new spec. A rollback returns to the last spec that was rolled out completely. So a second
 /// change during a bad rollout does not make the bad spec the target of a rollback.
 pub(crate) fn begin(scratch: &mut Scratch, id: ServiceId, spec: ServiceSpec, now: Timestamp) {
-    note_outcome(scratch, id, now);
+    note_change(scratch, id, &spec, now);
     if scratch
         .service(id)
         .is_some_and(|s| scaled_like(&s.spec, &spec) != spec)
     {
         note_undone(scratch, &spec.name, false);
     }
-    let returns = scratch
-        .service(id)
-        .is_some_and(|s| has_run(scratch, s, &spec.task));
     scratch.edit_service(id, |s| {
-        s.undone_jobs.retain(|_| !returns);
         let adds_replicas = s.is_growing() || spec.mode.replicas() > s.spec.mode.replicas();
         let forward = matches!(
             s.update.as_ref().map(|u| u.state),
@@ -76,7 +70,7 @@ pub(crate) fn resumed(paused: &UpdateStatus, now: Timestamp) -> UpdateStatus {
 /// Makes a revision of a spec that needs no other tasks. A rollback returns to the spec before it. No rollout may be
 /// incomplete, because a rollout knows its tasks by the number of the revision.
 pub(crate) fn replace(scratch: &mut Scratch, id: ServiceId, spec: ServiceSpec, now: Timestamp) {
-    note_outcome(scratch, id, now);
+    note_change(scratch, id, &spec, now);
     scratch.edit_service(id, |s| {
         let is_asleep = s.is_asleep && s.spec.mode == spec.mode && s.spec.autoscale == spec.autoscale;
         supersede(s, spec, made("update", now), true);
@@ -84,10 +78,10 @@ pub(crate) fn replace(scratch: &mut Scratch, id: ServiceId, spec: ServiceSpec, n
     });
 }
 
-/// Records what became of the present spec of a service. Call it before another spec replaces it.
-fn note_outcome(scratch: &mut Scratch, id: ServiceId, now: Timestamp) {
+/// Updates the records about the specs of a service. Call it before `next` replaces the present one.
+fn note_change(scratch: &mut Scratch, id: ServiceId, next: &ServiceSpec, now: Timestamp) {
     note_failure(scratch, id, now);
-    note_unstarted(scratch, id);
+    first_start::note_next(scratch, id, &next.task);
 }
 
 /// Remembers whether the present spec of a service has failed, before another one replaces it.
@@ -104,40 +98,6 @@ fn note_failure(scratch: &mut Scratch, id: ServiceId, now: Timestamp) {
     }
 }
 
-/// Remembers whether the present spec of a service still waits for its migration, before another one replaces it. Later, the job
-/// tells only of the next migration, and the history of tasks may have forgotten a run.
-fn note_unstarted(scratch: &mut Scratch, id: ServiceId) {
-    let Some(service) = scratch.service(id).filter(|s| s.job.is_none()) else {
-        return;
-    };
-    let spec = &service.spec.task;
-    // The same deploy may have replaced the migration already.
-    let before = scratch.origin();
-    let is_undone = |job: &String| before.service(id).is_some_and(|s| s.undone_jobs.contains(job));
-    let is_open = |on: &Dependency| {
-        on.condition == DependencyCondition::Completed && (!holds(before, on) || is_undone(&on.service))
-    };
-    let is_released = |t: &Arc<Task>| t.desired == DesiredState::Running && t.spec.runs_like(spec);
-    let is_unstarted = spec.depends_on.iter().any(is_open)
-        && !service.is_asleep
-        && !has_run(scratch, service, spec)
-        && !scratch.tasks_of_service(id).any(is_released);
-    let of_tasks = scratch.tasks_of_service(id).map(|t| (&*t.spec, t.spec_version));
-    let previous = (service.previous_spec.iter()).map(|earlier| (&earlier.task, service.previous_number()));
-    let in_use = of_tasks.chain(previous).chain([(spec, service.spec_version)]);
-    let unstarted = in_use.filter(|(other, version)| {
-        if other.runs_like(spec) {
-            is_unstarted
-        } else {
-            service.unstarted_versions.contains(version)
-        }
-    });
-    let versions = Vec::from_iter(BTreeSet::from_iter(unstarted.map(|(_, version)| version)));
-    if versions != service.unstarted_versions {
-        scratch.edit_service(id, |s| s.unstarted_versions = versions);
-    }
-}
-
 /// Tells the services that await `job` with a spec that has yet to run that the job has gone back, or has a new version again.
 fn note_undone(scratch: &mut Scratch, job: &str, is_undone: bool) {
     for id in scratch.dependents(job) {
@@ -149,10 +109,8 @@ fn note_undone(scratch: &mut Scratch, job: &str, is_undone: bool) {
         };
         let is_held = is_undone
             && service.spec.task.depends_on.iter().any(needs_it)
-            && (service.is_between_specs()
-                || (!service.is_asleep && service.spec.mode.replicas() != Some(0)))
             && !goes_back(service)
-            && !has_run(scratch, service, &service.spec.task);
+            && service.unstarted_versions.contains(&service.spec_version);
         if is_held != service.undone_jobs.iter().any(|own| own == job) {
             scratch.edit_service(id, |s| {
                 s.undone_jobs.retain(|own| own != job);
@@ -304,7 +262,7 @@ pub fn roll_back(
     for why in &warnings {
         message = format!("{message}; {why}");
     }
-    note_outcome(scratch, id, now);
+    note_change(scratch, id, &spec, now);
     note_undone(scratch, &spec.name, true);
     scratch.edit_service(id, |s| {
         s.undone_jobs.clear();

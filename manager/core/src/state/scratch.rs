@@ -68,11 +68,6 @@ impl Scratch {
         }
     }
 
-    /// The state from before the decision.
-    pub(crate) fn origin(&self) -> &State {
-        &self.origin
-    }
-
     /// Whether the log entry has room for one more step of a service. If not, the caller must leave the step to the next plan. A
     /// step changes one slot, so that the state is sound after each step.
     pub(crate) fn has_room(&mut self, id: ServiceId) -> bool {

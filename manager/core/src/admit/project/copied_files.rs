@@ -24,7 +24,7 @@ use crate::orchestrate::copied_mounts::{
     change_files, content_at, copy_renewal, differ_only_in_copies, files_in, is_mounted, is_replaced,
     mount_of, named_revisions, replacement, set_files, source_in, used_files, withdrawn_contents,
 };
-use crate::orchestrate::{only_restarts, revision};
+use crate::orchestrate::{first_start, only_restarts, revision};
 use crate::state::{
     Kind, Scratch, State, deploy_records, migrations, references, returning_files, stack_of_service,
 };
@@ -749,6 +749,7 @@ fn renew(
         // The restart has made a revision, which no task has yet.
         scratch.edit_service(old.id, |s| s.spec = Arc::new(spec));
     } else if spec.mode.is_job() {
+        first_start::note_next(scratch, old.id, &spec.task);
         scratch.edit_service(old.id, |s| {
             (s.spec, s.spec_version) = (Arc::new(spec), s.spec_version + 1)
         });

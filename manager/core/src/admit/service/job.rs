@@ -10,7 +10,7 @@ use model::spec::{Concurrency, RUNS_ACTIVE_MAX, RUNS_LABEL, Reading, ServiceMode
 use crate::decision::{Admitted, Refusal, RefusalKind};
 use crate::network::routes::service_named;
 use crate::orchestrate::shortfall::has_failed_for_good;
-use crate::orchestrate::{is_paused_by_failure, job, revision};
+use crate::orchestrate::{first_start, is_paused_by_failure, job, revision};
 use crate::state::migrations::is_job;
 use crate::state::{Kind, Scratch, State};
 
@@ -91,6 +91,9 @@ pub(crate) fn change(
         status.add_run(&spec, None, now);
     }
     status.forget(&spec);
+    if other {
+        first_start::note_next(scratch, service.id, &spec.task);
+    }
     scratch.edit_service(service.id, |s| {
         s.spec_version += u64::from(other);
         if other && s.origin.is_some() {
