@@ -42,6 +42,9 @@ pub(super) fn passage(
     record: &Record,
     index: usize,
 ) -> io::Result<Passage> {
+    if detour == Detour::Follow && restarts_with_an_edited_file(&record.life.steps[..=index]) {
+        return Ok(Passage::Missing);
+    }
     let Step::Command { compose, .. } = step else {
         return Ok(Passage::Usual);
     };
@@ -112,6 +115,13 @@ pub(super) fn passage(
         },
         choices,
     })))
+}
+
+/// Whether the last step is a crash, and a text file has changed since the last `up`. A followed stack sees only commits.
+fn restarts_with_an_edited_file(steps: &[Step]) -> bool {
+    let mut since_up = steps.iter().rev().take_while(|step| step.line().verb != "up");
+    matches!(steps.last(), Some(Step::Crash { .. }))
+        && since_up.any(|step| matches!(step, Step::Edit { at, to, .. } if at.is_empty() && to.is_string()))
 }
 
 /// Whether a service has run whose profile is inactive in `project`. `--remove-orphans` keeps it, but `--prune` removes it.
