@@ -666,6 +666,20 @@ fn a_version_that_has_served_is_not_held_after_its_tasks_are_forgotten() {
 }
 
 #[test]
+fn a_version_without_replicas_is_not_released_by_the_migration_before_its_own() {
+    let mut sim = deployed(&shop(&MODES[1], ["db", "1", "old"]));
+    complete_migration(&mut sim);
+    scale(&mut sim, "shop_app", 0);
+    update_alone(&mut sim, "shop_app", "new");
+    update_alone(&mut sim, JOB, "2");
+    end(&mut sim, (JOB, 1), TaskState::Failed);
+    scale(&mut sim, "shop_app", 1);
+    roll_migration_back(&mut sim);
+    complete_migration(&mut sim);
+    assert!(images(&sim, "shop_app").is_empty());
+}
+
+#[test]
 fn a_restart_after_the_rollback_of_a_migration_releases_nothing() {
     let files = |job| {
         let [db, job, mut app] = shop(&MODES[1], ["db", job, "app"]);

@@ -1,6 +1,6 @@
 //! Records which specs of a service still wait for their first start.
 //!
-//! A spec with dependencies enters [`Service::unstarted_versions`] when it is made. It leaves when they are met, or when it has run.
+//! A spec with dependencies enters [`Service::unstarted_versions`] when it is made. It leaves when they let it start, or when it has run.
 //! Nothing else can tell this later: a scaling removes the tasks, and the next deploy replaces the migration.
 
 use std::collections::BTreeMap;
@@ -34,7 +34,9 @@ pub(super) fn note_started(scratch: &mut Scratch, id: ServiceId) {
     let Some(service) = scratch.service(id).filter(|s| !s.unstarted_versions.is_empty()) else {
         return;
     };
-    let are_met = check_rollout(scratch, service).is_ok();
+    // A service without tasks starts nothing now, and its own migration may be yet to come.
+    let are_met =
+        scratch.tasks_of_service(id).any(|t| t.is_live()) && check_rollout(scratch, service).is_ok();
     let waits = |spec: &&TaskSpec| {
         !(are_met && is_same(spec, &service.spec.task)) && !has_run(scratch, service, spec)
     };
