@@ -222,15 +222,19 @@ impl Player<'_> {
         self.reach(shop, false, None)?;
         self.end_job(true);
         let mut refusals = 0;
+        let mut results: &[&str] = &[];
         for sent in &mut both {
-            if self.exits(sent, &[0, 1])? == 1 {
+            let is_beside_docker = sent.way.waits() && [by, then].contains(&Way::Docker);
+            if is_beside_docker && self.ends(sent, &[0, 1])? == 1 && self.allows("adds-platforms") {
+                results = &[SUPERSEDED, SUCCEEDED];
+            } else if self.exits(sent, &[0, 1])? == 1 {
                 refusals += 1;
                 if refusals > 1 || sent.way.waits() || !self.allows("no-second-try") {
                     return Err(self.fault("exit-1", format!("{:?} fails beside the same file", sent.way)));
                 }
             }
         }
-        self.rest(&[])
+        self.rest(results)
     }
 
     fn kill_leader(&mut self, way: Way) -> Judged {
