@@ -4,6 +4,7 @@ use std::{fs, io};
 
 use serde_json::Value;
 
+use super::excuses::is_copied;
 use super::life::{Record, Step, first_key, services};
 use crate::entrances::{Delivery, DeployForm, Detour, Entrances, Passage};
 use crate::observation::{FATE, RESTARTED};
@@ -42,7 +43,7 @@ pub(super) fn passage(
     record: &Record,
     index: usize,
 ) -> io::Result<Passage> {
-    if detour == Detour::Follow && restarts_with_an_edited_file(&record.life.steps[..=index]) {
+    if detour == Detour::Follow && restarts_with_an_edited_file(record, index) {
         return Ok(Passage::Missing);
     }
     let Step::Command { compose, .. } = step else {
@@ -117,11 +118,18 @@ pub(super) fn passage(
     })))
 }
 
-/// Whether the last step is a crash, and a text file has changed since the last `up`. A followed stack sees only commits.
-fn restarts_with_an_edited_file(steps: &[Step]) -> bool {
-    let mut since_up = steps.iter().rev().take_while(|step| step.line().verb != "up");
-    matches!(steps.last(), Some(Step::Crash { .. }))
-        && since_up.any(|step| matches!(step, Step::Edit { at, to, .. } if at.is_empty() && to.is_string()))
+/// Whether a step restarts a subject in which Compose shows other files than after the last `up`. A followed stack sees only commits.
+fn restarts_with_an_edited_file(record: &Record, index: usize) -> bool {
+    let steps = &record.life.steps[..=index];
+    let (Some(Step::Crash { crash, .. }), Some(up)) = (
+        steps.last(),
+        steps.iter().rposition(|step| step.line().verb == "up"),
+    ) else {
+        return false;
+    };
+    let [before, after] = [up, index].map(|step| &record.answers[step].seen);
+    let mut aspects = after.0.get(crash).into_iter().flatten();
+    aspects.any(|(aspect, values)| is_copied(aspect) && before.values(crash, aspect) != values)
 }
 
 /// Whether a service has run whose profile is inactive in `project`. `--remove-orphans` keeps it, but `--prune` removes it.

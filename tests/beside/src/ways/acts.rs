@@ -222,19 +222,40 @@ impl Player<'_> {
         self.reach(shop, false, None)?;
         self.end_job(true);
         let mut refusals = 0;
-        let mut results: &[&str] = &[];
         for sent in &mut both {
-            let is_beside_docker = sent.way.waits() && [by, then].contains(&Way::Docker);
-            if is_beside_docker && self.ends(sent, &[0, 1])? == 1 && self.allows("adds-platforms") {
-                results = &[SUPERSEDED, SUCCEEDED];
-            } else if self.exits(sent, &[0, 1])? == 1 {
+            self.ends(sent, &[0, 1])?;
+        }
+        let first = self.next_revision();
+        if [by, then].contains(&Way::Docker)
+            && self.only_adds_platforms(first + 1)
+            && self.allows("adds-platforms")
+        {
+            for sent in &mut both {
+                sent.revision = Some(first + u64::from(sent.way == Way::Docker));
+                let allowed: &[i32] = if sent.way.waits() { &[0, 1] } else { &[0] };
+                self.exits(sent, allowed)?;
+            }
+            // The first deploy may have ended before Docker's client came.
+            let was_superseded = self.result_of(first)? == SUPERSEDED;
+            return self.rest(&[if was_superseded { SUPERSEDED } else { SUCCEEDED }, SUCCEEDED]);
+        }
+        for sent in &mut both {
+            if self.exits(sent, &[0, 1])? == 1 {
                 refusals += 1;
                 if refusals > 1 || sent.way.waits() || !self.allows("no-second-try") {
                     return Err(self.fault("exit-1", format!("{:?} fails beside the same file", sent.way)));
                 }
             }
         }
-        self.rest(results)
+        self.rest(&[])
+    }
+
+    /// Whether a revision exists, and has added platforms and changed nothing else.
+    fn only_adds_platforms(&self, revision: u64) -> bool {
+        let words = format!("stack history --revision {revision} {}", self.sender.stack);
+        let text = self.sender.entrances.ask(&words).unwrap_or_default();
+        let mut fields = text.lines().filter(|line| line.starts_with(' ')).peekable();
+        fields.peek().is_some() && fields.all(|line| line.trim_start().starts_with("+ placement.platforms."))
     }
 
     fn kill_leader(&mut self, way: Way) -> Judged {

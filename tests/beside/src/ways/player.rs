@@ -269,6 +269,12 @@ impl<'a> Player<'a> {
         Ok(code)
     }
 
+    /// The present result of a revision; empty if there is no such revision.
+    pub(super) fn result_of(&self, revision: u64) -> io::Result<String> {
+        let own = self.history()?.1.into_iter().find(|row| row.revision == revision);
+        Ok(own.map(|row| row.result).unwrap_or_default())
+    }
+
     /// The output of `stack history`, and its rows.
     fn history(&self) -> io::Result<(String, Vec<HistoryRow>)> {
         let words = format!("stack history --format json {}", self.sender.stack);
