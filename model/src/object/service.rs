@@ -42,7 +42,7 @@ pub struct Service {
     pub image_choices: BTreeMap<String, Timestamp>,
     /// The numbers of the last replaced specs that had failed by then: their tasks crashed, or their rollout had a failed slot.
     pub failed_versions: Vec<u64>,
-    /// The numbers of the specs whose dependencies have never been met, and which have not run.
+    /// The numbers of the specs whose dependencies have never let them start, and which have not run.
     pub unstarted_versions: Vec<u64>,
     /// Number of a restored spec of a job that must not run again. The next plan records its earlier result.
     pub restored_version: Option<u64>,
