@@ -1,7 +1,8 @@
 //! A file with the last assignments of this node. An agent that starts without contact to a manager reads it, to
 //! restore DNS names and to restart tasks. The file contains no secrets, because secrets must stay in memory.
 
-use std::io;
+use std::io::{self, Write};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -77,7 +78,14 @@ impl AssignmentCache {
         let mut lag = self.lag.lock();
         if std::mem::replace(&mut *lag, Lag::Applying) == Lag::None {
             // On a full disk, the next write removes the old file.
-            let _ = std::fs::write(mark_of(&self.path), boot_id());
+            let mut options = std::fs::File::options();
+            options
+                .write(true)
+                .create(true)
+                .truncate(true)
+                .mode(files::PRIVATE);
+            let _ =
+                (options.open(mark_of(&self.path))).and_then(|mut mark| mark.write_all(boot_id().as_bytes()));
         }
     }
 
@@ -315,6 +323,8 @@ mod tests {
         let cache = next_agent();
         for _ in 0..2 {
             cache.mark_behind();
+            let mark = std::fs::metadata(dir.path().join("assigned.behind")).unwrap();
+            assert_eq!(std::os::unix::fs::MetadataExt::mode(&mark) & 0o077, 0);
             cache.flush().await;
             assert!(next_agent().is_behind(), "the kernel is being changed");
             cache.store(Arc::new(set()));
