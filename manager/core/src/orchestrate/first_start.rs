@@ -10,6 +10,7 @@ use model::object::Service;
 use model::spec::TaskSpec;
 
 use super::dependencies::{check_rollout, has_run};
+use crate::state::deploy_records::is_same_version;
 use crate::state::{Scratch, State};
 
 /// The record of a new service.
@@ -23,7 +24,7 @@ pub(crate) fn note_next(scratch: &mut Scratch, id: ServiceId, next: &TaskSpec) {
         return;
     };
     let mut versions = service.unstarted_versions.clone();
-    let is_repeated = |(version, spec)| !versions.contains(&version) && is_same(spec, next);
+    let is_repeated = |(version, spec)| !versions.contains(&version) && is_same_version(spec, next);
     let waits = !next.depends_on.is_empty() && !in_use(scratch, service).into_iter().any(is_repeated);
     versions.extend(waits.then_some(service.spec_version + 1));
     store(scratch, id, versions, waits);
@@ -38,7 +39,7 @@ pub(super) fn note_started(scratch: &mut Scratch, id: ServiceId) {
     let are_met =
         scratch.tasks_of_service(id).any(|t| t.is_live()) && check_rollout(scratch, service).is_ok();
     let waits = |spec: &&TaskSpec| {
-        !(are_met && is_same(spec, &service.spec.task)) && !has_run(scratch, service, spec)
+        !(are_met && is_same_version(spec, &service.spec.task)) && !has_run(scratch, service, spec)
     };
     let (specs, mut versions) = (in_use(scratch, service), service.unstarted_versions.clone());
     versions.retain(|version| specs.get(version).is_some_and(waits));
@@ -64,12 +65,4 @@ fn in_use<'a>(state: &'a State, service: &'a Service) -> BTreeMap<u64, &'a TaskS
     let previous = (service.previous_spec.iter()).map(|spec| (service.previous_number(), &spec.task));
     let present = (service.spec_version, &service.spec.task);
     of_tasks.chain(previous).chain([present]).collect()
-}
-
-/// Whether two specs run the same containers. A restart makes no other version.
-fn is_same(spec: &TaskSpec, other: &TaskSpec) -> bool {
-    spec.runs_like(&TaskSpec {
-        force_update: spec.force_update,
-        ..other.clone()
-    })
 }

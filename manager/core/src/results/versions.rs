@@ -2,11 +2,11 @@
 
 use model::Timestamp;
 use model::object::{Service, Task};
-use model::spec::{ServiceSpec, TaskSpec};
+use model::spec::ServiceSpec;
 use model::standing::{ServiceView, has_failed};
 use model::task_state::TaskState;
 
-use crate::state::deploy_records::goes_back;
+use crate::state::deploy_records::{goes_back, is_same_version};
 
 /// The specs of a service around a change.
 pub(super) struct Versions<'a> {
@@ -59,11 +59,9 @@ impl<'a> Versions<'a> {
     pub(super) fn is_replaced(&self) -> bool {
         let own = self.service.history.iter().rfind(|r| r.origin.at == self.since);
         let present = &self.service.spec.task;
-        let restarted = own.map(|own| TaskSpec {
-            force_update: present.force_update,
-            ..own.spec.task.clone()
-        });
-        self.is_later() && !goes_back(self.service) && restarted.is_some_and(|own| !own.runs_like(present))
+        self.is_later()
+            && !goes_back(self.service)
+            && own.is_some_and(|own| !is_same_version(&own.spec.task, present))
     }
 
     /// Whether the service has tasks of two versions, or may get them.

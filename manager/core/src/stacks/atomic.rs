@@ -11,7 +11,7 @@ use model::task_state::{DesiredState, TaskState};
 
 use super::way_back::{common_place, describe, written_places};
 use super::{changes_by_revision, differences, objects_at, services_at};
-use crate::state::deploy_records::keeps_version;
+use crate::state::deploy_records::{is_same_version, keeps_version};
 use crate::state::migrations::{is_awaited, running_attempts};
 use crate::state::{Scratch, State, stack_of_service};
 
@@ -103,14 +103,6 @@ pub(crate) fn close_for_writers(scratch: &mut Scratch) {
 /// Whether the log tells a node to run this task.
 fn may_run(task: &Task) -> bool {
     task.node.is_some() && task.desired == DesiredState::Running
-}
-
-/// Whether two task specs are one version, between which there may have been restarts.
-fn is_same_version(one: &TaskSpec, other: &TaskSpec) -> bool {
-    one.runs_like(&TaskSpec {
-        force_update: one.force_update,
-        ..other.clone()
-    })
 }
 
 /// Whether the user has said that the earlier version of a service can always use the data.

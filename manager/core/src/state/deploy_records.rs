@@ -124,6 +124,14 @@ pub(crate) fn scaled_like(spec: &ServiceSpec, other: &ServiceSpec) -> ServiceSpe
     spec
 }
 
+/// Whether two task specs are one version, between which there may have been restarts.
+pub(crate) fn is_same_version(one: &TaskSpec, other: &TaskSpec) -> bool {
+    one.runs_like(&TaskSpec {
+        force_update: one.force_update,
+        ..other.clone()
+    })
+}
+
 /// Whether a change leaves a service at its version, as a scaling or a restart does.
 pub(crate) fn keeps_version(change: &Change) -> bool {
     matches!((&change.before, &change.after), (Some(Object::Service(was)), Some(Object::Service(is)))
