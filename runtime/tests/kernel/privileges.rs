@@ -75,11 +75,13 @@ fn privileged(host: Host) -> Result<(), Failed> {
 
 fn init_process(host: Host) -> Result<(), Failed> {
     let rights = "'Uid|Gid|Groups|Cap|Seccomp:|NoNewPrivs'";
+    // The init process closes the pipe for start errors after its fork, so the program can run before that.
     let script = format!(
         "echo to the log > /proc/1/fd/1; cat /proc/1/comm; \
          test \"$(grep -E {rights} /proc/1/status)\" = \"$(grep -E {rights} /proc/self/status)\" && echo same rights; \
          busybox tr '\\0' ' ' < /proc/1/cmdline | busybox cut -c -27; echo; \
          busybox tr '\\0' '\\n' < /proc/1/environ | grep MINE; \
+         for _ in $(busybox seq 100); do test -L /proc/1/fd/3 && busybox sleep 0.1; done; \
          echo files $(echo /proc/1/fd/*); \
          (: > /proc/1/exe) 2>&1; exit 5"
     );
