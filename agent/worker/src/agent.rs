@@ -562,10 +562,9 @@ fn cannot_map_users(runtime: &Runtime, data_dir: &Path) -> bool {
         return false;
     };
     tracing::info!("user namespaces do not work on this host: {why}");
-    let file = data_dir.join("write-trial");
-    let takes_writes = std::fs::write(&file, vec![1_u8; TRIAL_BYTES]).is_ok();
-    let _ = std::fs::remove_file(&file);
-    takes_writes
+    tempfile::tempfile_in(data_dir)
+        .and_then(|mut file| std::io::Write::write_all(&mut file, &vec![1_u8; TRIAL_BYTES]))
+        .is_ok()
 }
 
 /// More room than the trial of a user namespace needs.
