@@ -7,8 +7,10 @@ use manager_core::network::routes::service_named;
 use manager_core::orchestrate::dependencies::{rollout_waits, task_waits};
 use manager_core::orchestrate::shortfall;
 use manager_core::txn::{Action, Txn};
+use manager_core::upgrade::conversion;
+use model::Level;
 use model::job::RunState;
-use model::object::{Availability, Drain, Service, SlotKey, Task, TaskStatus, UpdateState};
+use model::object::{Availability, Drain, Object, Service, SlotKey, Task, TaskStatus, UpdateState};
 use model::spec::{
     Dependency, DependencyCondition, RestartCondition, ServiceMode, ServiceSpec, StackSpec, UpdateOrder,
 };
@@ -610,25 +612,79 @@ fn a_version_whose_migration_has_completed_is_not_held_although_it_still_pulls()
 
 #[test]
 fn a_slot_whose_old_task_still_stops_gets_its_successor_in_spite_of_the_next_deploy() {
-    let files = |job, app| {
-        let mut all = shop(&MODES[0], ["db", job, app]);
-        all[2].mode = ServiceMode::Replicated { replicas: 2 };
-        all[2].update.order = UpdateOrder::StopFirst;
-        all
-    };
-    let mut sim = deployed(&files("exit", "old"));
-    deploy(&mut sim, &files("2", "new"));
-    end(&mut sim, (JOB, 1), TaskState::Complete);
-    for _ in 0..10 {
-        sim.settle();
-        if images(&sim, "shop_app") == ["old"] {
-            break;
+    for (mode, replicas, next) in [(0, 2, "next"), (0, 1, "next"), (1, 1, "next"), (1, 1, "new")] {
+        let files = |job, app| {
+            let mut all = shop(&MODES[mode], ["db", job, app]);
+            all[2].mode = ServiceMode::Replicated { replicas };
+            all[2].update.order = UpdateOrder::StopFirst;
+            all
+        };
+        let mut sim = deployed(&files("exit", "old"));
+        deploy(&mut sim, &files("2", "new"));
+        end(&mut sim, (JOB, 1), TaskState::Complete);
+        let mut wanted = vec!["old"; replicas as usize - 1];
+        for _ in 0..10 {
+            sim.settle();
+            if images(&sim, "shop_app") == wanted {
+                break;
+            }
+            sim.agents();
         }
-        sim.agents();
+        assert_eq!(images(&sim, "shop_app"), wanted);
+        deploy(&mut sim, &files("3", next));
+        assert_eq!(images(&sim, JOB), ["3"]);
+        let mut serving = images(&sim, "shop_app");
+        serving.sort_unstable();
+        wanted.insert(0, "new");
+        assert_eq!(serving, wanted, "{mode} {replicas} {next}");
     }
-    assert_eq!(images(&sim, "shop_app"), ["old"]);
-    deploy(&mut sim, &files("3", "next"));
-    assert_eq!(images(&sim, "shop_app").len(), 2);
+}
+
+#[test]
+fn two_migrations_that_are_restarted_together_keep_their_order() {
+    let [db, job, mut app] = shop(&MODES[1], ["db", "1", "app"]);
+    let mut seed = job.clone();
+    seed.name = "shop_seed".into();
+    seed.task.depends_on = app.task.depends_on.clone();
+    app.task.depends_on[0].service = seed.name.clone();
+    let mut sim = deployed(&[db, job, seed, app]);
+    complete_migration(&mut sim);
+    assert_eq!(images(&sim, "shop_seed"), ["1"]);
+    let both = [JOB.to_owned(), "shop_seed".to_owned()];
+    sim.admit(admit::switch_services(
+        &sim.state,
+        &both,
+        Switch::Restart,
+        sim.now,
+    ));
+    sim.run(20);
+    assert_eq!(images(&sim, JOB), ["1"]);
+    assert!(images(&sim, "shop_seed").is_empty());
+    complete_migration(&mut sim);
+    assert_eq!(images(&sim, "shop_seed"), ["1"]);
+}
+
+#[test]
+fn a_version_that_waits_during_the_upgrade_of_the_cluster_is_held_afterwards() {
+    let mut sim = deployed(&shop(&MODES[1], ["db", "1", "bad"]));
+    end(&mut sim, (JOB, 1), TaskState::Failed);
+    deploy(&mut sim, &shop(&MODES[1], ["db", "2", "good"]));
+    steer(&mut sim, "shop_app", Steer::Pause);
+    let as_stored = Service {
+        unstarted_versions: Vec::new(),
+        ..service(&sim, "shop_app").clone()
+    };
+    sim.commit(Txn {
+        actions: vec![Action::Put(Object::Service(as_stored.into()))],
+        ..Txn::default()
+    });
+    sim.write_at(Level::new(8));
+    sim.commit(conversion(&sim.state, sim.now));
+    complete_migration(&mut sim);
+    assert!(images(&sim, "shop_app").is_empty());
+    steer(&mut sim, "shop_app", Steer::Resume);
+    sim.run(20);
+    assert_eq!(images(&sim, "shop_app"), ["good"]);
 }
 
 /// Changes the image of one service, as `service update` does, and lets 20 s pass.

@@ -1,5 +1,5 @@
 //! If no task of a service is running, its first task starts only when all dependencies of the service are satisfied.
-//! A spec that has run before may start again without them, except in a job.
+//! A spec that has run before may start again without them, except in a job. The successor of a task needs no later migration than its own.
 //!
 //! The user of a Compose project expects three more things. A restart is no first start. A program that has crashed has started.
 //! An optional dependency holds nothing back once `ps` shows it as stopped, failed or not ready.
@@ -35,8 +35,18 @@ pub(super) fn check(seen: &Seen<'_>) -> Result<(), String> {
         if after.iteration == 0 && (seen.before.tasks_of_service(after.service)).any(|t| has_run(t)) {
             continue;
         }
+        let is_passed = has_had_its_migration(seen.before, after);
+        let is_needed = |d: &&Dependency| !(is_passed && d.condition == DependencyCondition::Completed);
         // The run of a job may end in the same entry that starts the waiting tasks.
-        let lacks = |state: &State| after.spec.depends_on.iter().find(|d| !holds(state, d)).cloned();
+        let lacks = |state: &State| {
+            after
+                .spec
+                .depends_on
+                .iter()
+                .filter(is_needed)
+                .find(|d| !holds(state, d))
+                .cloned()
+        };
         if let (Some(lacking), Some(_)) = (lacks(seen.before), lacks(seen.after)) {
             return Err(format!(
                 "task {} should start, but this dependency is not satisfied: {lacking:?}",
@@ -45,6 +55,18 @@ pub(super) fn check(seen: &Seen<'_>) -> Result<(), String> {
         }
     }
     Ok(())
+}
+
+/// Whether a task of a server follows one that has started, and its dependencies have let its spec start before.
+fn has_had_its_migration(state: &State, task: &Task) -> bool {
+    let Some(service) = state.service(task.service) else {
+        return false;
+    };
+    let mut needs = state.services().flat_map(|s| &s.spec.task.depends_on);
+    !service.spec.mode.is_job()
+        && !needs.any(|on| on.service == service.spec.name && on.condition == DependencyCondition::Completed)
+        && !service.unstarted_versions.contains(&task.spec_version)
+        && state.tasks_of_service(service.id).any(|t| t.has_started())
 }
 
 /// Whether the user has written the same for both tasks. No Compose file contains the number of restarts.

@@ -46,7 +46,7 @@ pub(super) fn task_is_blocked(
     }
     let why = match running(scratch, id) {
         Some(task) => Ok(vec![Key::Task(task.id)]),
-        None => check_start(scratch, id, spec),
+        None => check_start(scratch, id, spec, version),
     };
     is_blocked(scratch, why)
 }
@@ -101,11 +101,11 @@ fn rollout_waits_for_attempt(state: &State, service: &Service) -> Option<String>
     ))
 }
 
-/// Checks whether a task with this spec may start. Returns the objects that prove it.
+/// Checks whether a task with this spec, which has the number `version`, may start. Returns the objects that prove it.
 ///
 /// # Errors
 /// The reason why the task must wait, as a text for the user.
-fn check_start(state: &State, id: ServiceId, spec: &TaskSpec) -> Result<Vec<Key>, String> {
+fn check_start(state: &State, id: ServiceId, spec: &TaskSpec, version: u64) -> Result<Vec<Key>, String> {
     state.service(id).map_or(Ok(()), |s| check_not_undone(s, spec))?;
     if state.service(id).is_some_and(|s| s.spec.mode.is_job()) {
         check_not_changing(state, spec, is_rolling)?;
@@ -132,14 +132,20 @@ fn check_start(state: &State, id: ServiceId, spec: &TaskSpec) -> Result<Vec<Key>
             && (other.started_at >= started_at || is_unhealthy(state, other))
     };
     let has_run = state.service(id).is_some_and(|s| has_run(state, s, spec));
-    // Had its last task not crashed, the service would run beside the job anyway.
-    let last = kept_files::holder(state.tasks_of_service(id));
-    let has_crashed = started_at.is_none() && last.is_some_and(|t| t.spec.runs_like(spec));
-    let passes_jobs = has_crashed || state.service(id).is_some_and(|s| serves_upgrade_job(state, s));
+    // Had its last task not crashed, or made way for a spec whose migration has completed, the service would run beside the job anyway.
+    // A migration that follows another one serves nobody, and keeps its turn.
+    let last = kept_files::holder(state.tasks_of_service(id)).filter(|_| started_at.is_none());
+    let passes_jobs = state.service(id).is_some_and(|s| {
+        if has_run {
+            last.is_some_and(|t| t.spec.runs_like(spec)) || serves_upgrade_job(state, s)
+        } else {
+            last.is_some() && !s.unstarted_versions.contains(&version) && !migrations::is_job(state, s)
+        }
+    });
     let is_awaited = |dependency: &&Dependency| {
         let is_passed = passes_jobs && dependency.condition == DependencyCondition::Completed;
         let is_binding = || named(state, &dependency.service).is_some_and(binds_command);
-        !has_run || (!is_passed && (is_on_its_way(state, dependency) || is_binding()))
+        !is_passed && (!has_run || is_on_its_way(state, dependency) || is_binding())
     };
     check_all(state, spec.depends_on.iter().filter(is_awaited))
 }
@@ -309,7 +315,7 @@ pub fn task_waits(state: &State, task: &Task) -> Option<String> {
     if task.spec.depends_on.is_empty() || running(state, task.service).is_some() {
         return None;
     }
-    check_start(state, task.service, &task.spec).err()
+    check_start(state, task.service, &task.spec, task.spec_version).err()
 }
 
 /// The reason why a rollout waits for an attempt, or has not begun yet; `None` if it goes on, or if the service has no rollout.
@@ -354,7 +360,7 @@ pub(super) fn check_rollout(state: &State, service: &Service) -> Result<Vec<Key>
     let spec = &service.spec.task;
     if spec.rules().starts_by_command && only_restarts(service) {
         check_not_changing(state, spec, is_rolling)?;
-        return check_start(state, service.id, spec);
+        return check_start(state, service.id, spec, service.spec_version);
     }
     check_not_changing(state, spec, Service::is_between_specs)?;
     check_not_undone(service, spec)?;

@@ -18,6 +18,17 @@ pub(crate) fn of_new(service: &Service) -> Vec<u64> {
     Vec::from_iter((!service.spec.task.depends_on.is_empty()).then_some(service.spec_version))
 }
 
+/// Makes the records of services that an earlier release has stored: a spec waits unless a task shows that it has run.
+pub(crate) fn record_stored(scratch: &mut Scratch) {
+    for service in Vec::from_iter(scratch.services().cloned()) {
+        let mut specs = in_use(scratch, &service);
+        specs.retain(|_, spec| !spec.depends_on.is_empty() && !has_run(scratch, &service, spec));
+        let versions = Vec::from_iter(specs.into_keys());
+        let present_waits = versions.contains(&service.spec_version);
+        store(scratch, service.id, versions, present_waits);
+    }
+}
+
 /// Records the spec that is about to get the next number, unless it repeats one that is not on the record.
 pub(crate) fn note_next(scratch: &mut Scratch, id: ServiceId, next: &TaskSpec) {
     let Some(service) = scratch.service(id) else {

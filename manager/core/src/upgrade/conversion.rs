@@ -13,6 +13,7 @@ use model::object::{Cluster, Object, OpenedPort, UpdateState};
 use model::spec::{BalancerSettings, Labels};
 use model::{Level, Timestamp};
 
+use crate::orchestrate::first_start;
 use crate::state::{Scratch, State};
 use crate::txn::Txn;
 
@@ -61,6 +62,7 @@ fn convert(scratch: &mut Scratch, now: Timestamp) {
     stacks::record_successes(scratch);
     logins::bind_to_registries(scratch);
     record_opened_ports(scratch);
+    first_start::record_stored(scratch);
 }
 
 /// Level 8 has the shared ports of one revision: the target of an incomplete rollback, or else the previous one.
