@@ -159,7 +159,7 @@ fn require_own_users(turn: &Turn) -> Outcome {
     turn.insist("rswarm policy require shop --userns host").map(drop)
 }
 
-/// A wide quota stays, and must refuse no later step. A tight one refuses a second task, but no new version.
+/// A wide quota stays, and must refuse no later step. A tight one refuses more tasks, but no new version.
 fn quota(turn: &Turn) -> Outcome {
     let set = |tasks: &str| {
         turn.insist(&format!("rswarm policy quota shop --tasks {tasks}"))
@@ -170,11 +170,12 @@ fn quota(turn: &Turn) -> Outcome {
     }
     set("1")?;
     turn.deploy_again(Workload::Tenant)?;
-    let line = format!("{WITH_TOKEN} rswarm service scale -d shop_web=2");
+    // The only replica counts twice, because its successor starts first.
+    let line = format!("{WITH_TOKEN} rswarm service scale -d shop_web=3");
     let output = turn.world.attempt(turn.desk(), &line)?;
     let is_refused = output.err.contains("E_QUOTA");
     if !is_refused {
-        let facts = [("shop_web", REPLICAS, "2".to_owned())];
+        let facts = [("shop_web", REPLICAS, "3".to_owned())];
         turn.world.expected.lock().learn(&facts, output.ok());
     }
     set("none")?;
