@@ -855,3 +855,36 @@ fn a_task_stays_if_its_successor_does_not_run() {
     assert_eq!(on(&sim, "web"), [1, 1]);
     assert!(live(&sim).iter().all(|t| t.moving == 0));
 }
+
+#[test]
+fn a_waiting_task_does_not_get_the_gpu_of_a_successor_that_starts_first() {
+    let mut sim = Sim::new(0);
+    let mut host = node(1, "n1");
+    host.description.generic = GenericResources::parse(["gpu=A", "gpu=B"]).unwrap();
+    put(&mut sim, Object::Node(host.into()));
+    let mut web = named("web", 1);
+    web.update.order = UpdateOrder::StartFirst;
+    web.task.resources.reservations.generic = [("gpu".to_owned(), 1)].into();
+    sim.create(web);
+    let first = sim.tasks("web")[0].clone();
+    sim.update(|s| s.task.container.image = "slow".into());
+    sim.settle();
+    // Both tasks have waited for a node, and the successor got one first.
+    sim.reopen(|mut object| {
+        if let Object::Task(task) = &mut object {
+            let t = std::sync::Arc::make_mut(task);
+            if t.id == first.id {
+                (t.desired, t.status.state) = (DesiredState::Ready, TaskState::Pending);
+                (t.node, t.running_at) = (None, None);
+                t.granted.clear();
+            } else {
+                t.granted.clone_from(&first.granted);
+            }
+        }
+        Some(object)
+    });
+    sim.settle();
+    let mut given = Vec::from_iter(live(&sim).into_iter().flat_map(|t| t.granted.values().flatten()));
+    given.sort();
+    assert_eq!(given, ["A", "B"]);
+}
