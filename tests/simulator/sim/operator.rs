@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use model::ServiceId;
 use model::object::{Node, NodeRole, Service, Task};
-use model::spec::{Life, MountKind, OnDisconnect, ServiceSpec, SlotOrder, TaskSpec, UpdateOrder};
+use model::spec::{
+    Life, MountKind, OnDisconnect, RestartCondition, ServiceSpec, SlotOrder, TaskSpec, UpdateOrder,
+};
 
 /// The time for which a rollout watches a new task, if the service does not set `monitor`.
 pub const DEFAULT_MONITOR: Duration = Duration::from_secs(5);
@@ -71,9 +73,11 @@ pub fn stops_first(service: &ServiceSpec, task: &TaskSpec) -> bool {
     writes || has_lease || service.slots.ordered != SlotOrder::None
 }
 
-/// Whether a task is an attempt of a job whose program may be running.
+/// Whether a task is an attempt of a job whose program may be running. A service of any mode is a job if it can complete and another
+/// one awaits that.
 pub fn is_attempt(service: &Service, task: &Task) -> bool {
-    service.spec.mode.is_job()
+    let is_migration = task.was_awaited && task.spec.restart.condition != RestartCondition::Any;
+    (service.spec.mode.is_job() || is_migration)
         && task.desired == model::task_state::DesiredState::Running
         && task.status.state >= model::task_state::TaskState::Ready
 }
