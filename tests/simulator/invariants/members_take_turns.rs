@@ -81,11 +81,23 @@ pub(super) fn needs_all_others(state: &State, service: &Service) -> bool {
                 .and_then(|id| state.node(id))
                 .is_some_and(|n| n.status.is_silent())
     };
+    // A paused rollout watches its new tasks, too.
+    let is_watched = |task: &Task| {
+        let watch = service.rollout_config().monitor_or_default();
+        let is_young = (task.running_at.max(task.crashed_at)).is_some_and(|at| at + watch > state.time());
+        let awaits_answer = task.is_watched
+            && task.status.has_outlived_watch.is_none()
+            && (task.watch_asked_at).is_none_or(|at| state.time().since(at).as_secs() < 120);
+        service.is_between_specs()
+            && task.is_live()
+            && task.spec_version == service.spec_version
+            && (is_young || awaits_answer)
+    };
     let mut missing = away(state, service);
     missing.extend(
         state
             .tasks_of_service(service.id)
-            .filter(|t| has_just_returned(t) || is_unheard(t))
+            .filter(|t| has_just_returned(t) || is_unheard(t) || is_watched(t))
             .map(|t| t.slot),
     );
     (1..=missing.len()).contains(&allowed(service))

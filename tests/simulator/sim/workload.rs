@@ -781,6 +781,10 @@ impl Cluster {
                 spec.task.container.image = "exit".into();
                 spec.task.restart.condition = RestartCondition::OnFailure;
                 spec.schedule = None;
+                // A run that a scaling to 0 has ended never completes, so the job needs a new one.
+                if matches!(spec.mode, ServiceMode::ReplicatedJob { completions: 0, .. }) {
+                    spec.task.force_update += 1;
+                }
             } else {
                 spec.autoscale = None;
                 (spec.update.canary, spec.update.canary_weight) = (0, None);
