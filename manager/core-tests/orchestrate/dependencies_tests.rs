@@ -883,3 +883,22 @@ fn only_the_successor_of_a_healthy_task_must_pass_its_check() {
         assert_eq!(must_pass, check == CheckStanding::Passed);
     }
 }
+
+#[test]
+fn a_removed_service_is_found_by_name_until_its_tasks_are_told_to_stop() {
+    let mut sim = chain();
+    sim.follows_changes = false;
+    remove(&mut sim, &["api", "web"]);
+    sim.settle();
+    let backends = |sim: &Sim| {
+        let told = manager_core::assignments::Common::of(&sim.state).leaving;
+        told.iter().find(|s| s.name == "api").map(|s| s.backends.len())
+    };
+    assert_eq!(backends(&sim), Some(1));
+    // The limit of `web` passes with an entry that wakes no node.
+    sim.now = sim.now + Duration::from_secs(80);
+    sim.commit(Txn::default());
+    assert_eq!(backends(&sim), Some(1));
+    sim.settle();
+    assert_eq!(backends(&sim), Some(0));
+}

@@ -164,8 +164,9 @@ fn leaving(state: &State, id: ServiceId, routing: &Routing) -> Option<ServiceEnd
         access.has_waiting_successor = RouteTakers::of(state, id).is_some();
     }
     // Tasks that routes or other removed services still need can be found by name.
+    // Time alone wakes no node, so no limit expires here: the planner then orders these tasks to stop.
     let is_needed = placed.iter().any(|t| serves(t))
-        && (access.has_waiting_successor || stop_order::awaited(state, id, state.time()).is_some());
+        && (access.has_waiting_successor || stop_order::awaited(state, id, Timestamp(0)).is_some());
     let (needed, ending): (Vec<&Arc<Task>>, Vec<_>) = placed.iter().partition(|t| is_needed && serves(t));
     let networks = needed.first().map(|t| t.spec.networks.iter());
     let named = networks.into_iter().flatten().map(|n| ServiceNetwork {
