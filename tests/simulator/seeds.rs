@@ -159,7 +159,14 @@ fn the_seeds_that_found_bugs_pass() {
         (2437, "a node gets a client of a service whose rollout waits"),
         (2948, "a server takes the name of an awaited job"),
         (3221, "a waiting task is placed after its successor"),
+        (3894, "a paused rollout watches a task during a drain"),
+        (4858, "a job is scaled to 0 during its run"),
+        (
+            5452,
+            "the first task of a volume is given up and deleted in one plan",
+        ),
         (5465, "a running task becomes a canary"),
+        (5508, "the wait for a dependent ends between two plans"),
         (6745, "a slot closes while its volume moves"),
         (9937, "the end of a job makes room for a stranded volume"),
     ] {

@@ -911,3 +911,21 @@ fn a_first_task_that_ends_before_it_is_reported_as_running_has_had_its_folder() 
         assert_eq!(sim.live("web")[0].volumes[0].role, role);
     }
 }
+
+#[test]
+fn a_first_task_that_is_given_up_and_deleted_in_one_plan_binds_its_volume() {
+    let (mut sim, mut web) = (Sim::new(2), service("web", 1, &["data"]));
+    web.task.container.image = "slow".into();
+    sim.create(web);
+    let home = sim.live("web")[0].node.unwrap();
+    sim.dead.insert(home);
+    sim.node_seen(home.0, NodeState::Down);
+    sim.run(10);
+    // A plan that looks at the node would give the task up before it looks at the service.
+    sim.follows_changes = true;
+    sim.remove_web();
+    assert!(sim.tasks("web").is_empty());
+    sim.follows_changes = false;
+    sim.create(service("web", 1, &["data"]));
+    assert!(sim.waits("web").contains("which is down"));
+}

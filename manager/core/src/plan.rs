@@ -536,7 +536,7 @@ fn reconcile(
             continue;
         }
         let touched = scratch.touched();
-        // Before the history of the service is cut, because its ended tasks show which volumes have data.
+        // First, because the decisions about the tasks depend on where the data is.
         volumes::record_use(scratch, *id);
         schedule::path_homes::record_use(scratch, *id);
         let mut nodes = NodeWait::new(confirmations, assignments::senders, now);

@@ -11,7 +11,7 @@ use model::{ServiceId, TaskId};
 use super::begun::{is_attempt, of_rollout, start_of_deadlines};
 use super::kept_files;
 use super::restart::{ended_by_itself, failed_revivals};
-use crate::state::Scratch;
+use crate::state::{Scratch, volumes};
 
 /// Number of ended tasks that are kept for each slot while there is no cluster object.
 const HISTORY_DEFAULT: i32 = 5;
@@ -19,6 +19,8 @@ const HISTORY_DEFAULT: i32 = 5;
 /// Deletes ended tasks of a service: those that should be removed, and the oldest ones of each slot beyond the history
 /// limit.
 pub fn history(scratch: &mut Scratch, id: ServiceId) {
+    // A task that this plan has given up may be the only sign that a volume has data.
+    volumes::record_use(scratch, id);
     removed(scratch, id);
     let limit = scratch
         .cluster()
