@@ -856,11 +856,11 @@ fn a_task_stays_if_its_successor_does_not_run() {
     assert!(live(&sim).iter().all(|t| t.moving == 0));
 }
 
-#[test]
-fn a_waiting_task_does_not_get_the_gpu_of_a_successor_that_starts_first() {
+/// A slot whose old task has waited for a node with these GPUs, and whose successor has got that node first.
+fn with_early_successor(gpus: &[&str]) -> Sim {
     let mut sim = Sim::new(0);
     let mut host = node(1, "n1");
-    host.description.generic = GenericResources::parse(["gpu=A", "gpu=B"]).unwrap();
+    host.description.generic = GenericResources::parse(gpus.iter().copied()).unwrap();
     put(&mut sim, Object::Node(host.into()));
     let mut web = named("web", 1);
     web.update.order = UpdateOrder::StartFirst;
@@ -869,7 +869,6 @@ fn a_waiting_task_does_not_get_the_gpu_of_a_successor_that_starts_first() {
     let first = sim.tasks("web")[0].clone();
     sim.update(|s| s.task.container.image = "slow".into());
     sim.settle();
-    // Both tasks have waited for a node, and the successor got one first.
     sim.reopen(|mut object| {
         if let Object::Task(task) = &mut object {
             let t = std::sync::Arc::make_mut(task);
@@ -878,13 +877,43 @@ fn a_waiting_task_does_not_get_the_gpu_of_a_successor_that_starts_first() {
                 (t.node, t.running_at) = (None, None);
                 t.granted.clear();
             } else {
+                (t.node, t.status.state) = (first.node, TaskState::Assigned);
                 t.granted.clone_from(&first.granted);
             }
         }
         Some(object)
     });
     sim.settle();
+    sim
+}
+
+#[test]
+fn a_waiting_task_does_not_get_the_gpu_of_a_successor_that_starts_first() {
+    let sim = with_early_successor(&["gpu=A", "gpu=B"]);
     let mut given = Vec::from_iter(live(&sim).into_iter().flat_map(|t| t.granted.values().flatten()));
     given.sort();
     assert_eq!(given, ["A", "B"]);
+}
+
+#[test]
+fn a_rollback_gives_the_only_gpu_back_to_the_waiting_task() {
+    let mut sim = with_early_successor(&["gpu=A"]);
+    let (placed, waiting): (Vec<_>, Vec<_>) = live(&sim).into_iter().cloned().partition(|t| t.node.is_some());
+    assert_eq!((placed.len(), waiting.len()), (1, 1));
+    let mut successor = placed[0].clone();
+    successor.status.state = TaskState::Starting;
+    put(&mut sim, Object::Task(successor.into()));
+    sim.admit(manager_core::admit::rollback_service(
+        &sim.state, "web", None, None, sim.now,
+    ));
+    sim.settle();
+    let tasks = Vec::from_iter(
+        sim.tasks("web")
+            .into_iter()
+            .map(|t| (t.spec_version, t.desired, t.node, &t.status)),
+    );
+    assert!(
+        sim.state.task(waiting[0].id).is_some_and(|t| t.node.is_some()),
+        "{tasks:?}"
+    );
 }

@@ -291,7 +291,7 @@ fn has_room(state: &State, node: &Node, task: &Task) -> bool {
     // Only a task that starts after another one can use its resources.
     let replaced = (task.desired == DesiredState::Ready).then(|| siblings(state, node, task));
     for old in replaced.into_iter().flatten() {
-        if !replaces(task, old) {
+        if !replaces(state, task, old) {
             continue;
         }
         let (cpu, memory) = old.spec.reserved();
@@ -333,7 +333,7 @@ pub(super) fn holds_port<'a>(state: &'a State, node: &Node, task: &Task) -> Opti
         return None;
     }
     state.tasks_of_node(node.id).find(|t| {
-        !replaces(task, t)
+        !replaces(state, task, t)
             && !t.status.state.is_terminal()
             && (t.host_ports.iter()).any(|have| task.host_ports.iter().any(|want| have.collides(want)))
     })

@@ -74,5 +74,5 @@ pub(super) fn grant(state: &State, node: NodeId, task: &Task) -> Names {
 /// Unfinished tasks on a node that keep their generic resources while the given task runs there.
 fn holders<'a>(state: &'a State, node: &Node, task: &'a Task) -> impl Iterator<Item = &'a Arc<Task>> + 'a {
     let there = state.tasks_of_node(node.id);
-    there.filter(|t| t.id != task.id && !t.status.state.is_terminal() && !replaces(task, t))
+    there.filter(|t| t.id != task.id && !t.status.state.is_terminal() && !replaces(state, task, t))
 }
