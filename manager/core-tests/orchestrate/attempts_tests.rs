@@ -641,6 +641,24 @@ fn a_slot_whose_old_task_still_stops_gets_its_successor_in_spite_of_the_next_dep
 }
 
 #[test]
+fn a_rollback_waits_for_its_migration_also_if_no_task_shows_that_its_version_has_run() {
+    let mut sim = deployed(&shop(&MODES[1], ["db", "1", "old"]));
+    complete_migration(&mut sim);
+    deploy(&mut sim, &shop(&MODES[1], ["db", "2", "new"]));
+    complete_migration(&mut sim);
+    let is_old = |object: &Object| matches!(object, Object::Task(t) if t.spec.container.image == "old");
+    sim.reopen(|object| Some(object).filter(|object| !is_old(object)));
+    roll_migration_back(&mut sim);
+    sim.admit(admit::rollback_service(
+        &sim.state, "shop_app", None, None, sim.now,
+    ));
+    sim.run(20);
+    assert!(images(&sim, "shop_app").is_empty());
+    complete_migration(&mut sim);
+    assert_eq!(images(&sim, "shop_app"), ["old"]);
+}
+
+#[test]
 fn two_migrations_that_are_restarted_together_keep_their_order() {
     let [db, job, mut app] = shop(&MODES[1], ["db", "1", "app"]);
     let mut seed = job.clone();

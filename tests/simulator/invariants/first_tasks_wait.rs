@@ -66,7 +66,9 @@ fn has_had_its_migration(state: &State, task: &Task) -> bool {
     !service.spec.mode.is_job()
         && !needs.any(|on| on.service == service.spec.name && on.condition == DependencyCondition::Completed)
         && !service.unstarted_versions.contains(&task.spec_version)
-        && state.tasks_of_service(service.id).any(|t| t.has_started())
+        && state
+            .tasks_of_service(service.id)
+            .any(|t| t.has_started() && t.desired != DesiredState::Remove)
 }
 
 /// Whether the user has written the same for both tasks. No Compose file contains the number of restarts.

@@ -264,8 +264,9 @@ impl Cluster {
         }
         for (id, at) in &again.wake {
             // A new client adds its node to a wait without a new plan. That only delays the moment at which the status names the node.
-            let only_names_node =
-                again.awaited.contains_key(id) && *at == now + std::time::Duration::from_secs(3);
+            let only_names_node = again.awaited.contains_key(id)
+                && self.wake.contains_key(id)
+                && *at == now + std::time::Duration::from_secs(3);
             if *at > now && !only_names_node && self.wake.get(id).is_none_or(|known| known > at) {
                 return Err(format!(
                     "plan_is_settled: service {id} must be planned again at {at:?}, but the leader has no timer for it"

@@ -133,13 +133,15 @@ fn check_start(state: &State, id: ServiceId, spec: &TaskSpec, version: u64) -> R
     };
     let has_run = state.service(id).is_some_and(|s| has_run(state, s, spec));
     // Had its last task not crashed, or made way for a spec whose migration has completed, the service would run beside the job anyway.
-    // A migration that follows another one serves nobody, and keeps its turn.
+    // A migration that follows another one serves nobody, and keeps its turn. A rollback has its own migration.
     let last = kept_files::holder(state.tasks_of_service(id)).filter(|_| started_at.is_none());
     let passes_jobs = state.service(id).is_some_and(|s| {
         if has_run {
             last.is_some_and(|t| t.spec.runs_like(spec)) || serves_upgrade_job(state, s)
         } else {
-            last.is_some() && !s.unstarted_versions.contains(&version) && !migrations::is_job(state, s)
+            last.is_some_and(|t| !s.takes_back(t))
+                && !s.unstarted_versions.contains(&version)
+                && !migrations::is_job(state, s)
         }
     });
     let is_awaited = |dependency: &&Dependency| {
