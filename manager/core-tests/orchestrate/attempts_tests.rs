@@ -654,6 +654,10 @@ fn a_rollback_waits_for_its_migration_also_if_no_task_shows_that_its_version_has
     ));
     sim.run(20);
     assert!(images(&sim, "shop_app").is_empty());
+    steer(&mut sim, "shop_app", Steer::Pause);
+    sim.run(20);
+    assert!(images(&sim, "shop_app").is_empty());
+    steer(&mut sim, "shop_app", Steer::Resume);
     complete_migration(&mut sim);
     assert_eq!(images(&sim, "shop_app"), ["old"]);
 }

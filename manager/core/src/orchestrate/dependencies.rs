@@ -18,6 +18,7 @@ use model::task_state::{DesiredState, TaskState};
 use super::kept_files::{self, has_same_container, only_restarts};
 use super::restart::{Restart, ended_by_itself, restart_after};
 use super::{begun, by_slot, node};
+use crate::state::deploy_records::goes_back;
 use crate::state::migrations::{
     self, has_outdated_attempt, is_repeated_by_rollback, served_job, wait_for_attempt,
 };
@@ -139,7 +140,8 @@ fn check_start(state: &State, id: ServiceId, spec: &TaskSpec, version: u64) -> R
         if has_run {
             last.is_some_and(|t| t.spec.runs_like(spec)) || serves_upgrade_job(state, s)
         } else {
-            last.is_some_and(|t| !s.takes_back(t))
+            last.is_some()
+                && !goes_back(s)
                 && !s.unstarted_versions.contains(&version)
                 && !migrations::is_job(state, s)
         }
