@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use manager_core::{Kind, State};
 use model::job::RunState;
-use model::object::{Key, Object, Task};
+use model::object::{Key, Object, Task, UpdateState};
 use model::spec::{Dependency, DependencyCondition, Life, RestartCondition, ServiceMode};
 use model::task_state::{DesiredState, TaskState};
 
@@ -57,13 +57,19 @@ pub(super) fn check(seen: &Seen<'_>) -> Result<(), String> {
     Ok(())
 }
 
-/// Whether a task of a server follows one that has started, and its dependencies have let its spec start before.
+/// Whether a task of a server follows one that has started, and its dependencies have let its spec start before. A rollback
+/// has a migration of its own.
 fn has_had_its_migration(state: &State, task: &Task) -> bool {
     let Some(service) = state.service(task.service) else {
         return false;
     };
     let mut needs = state.services().flat_map(|s| &s.spec.task.depends_on);
+    let goes_back = service.update.as_ref().is_some_and(|update| {
+        use UpdateState::{RollbackCompleted, RollbackPaused, RollbackStarted};
+        matches!(update.state, RollbackStarted | RollbackPaused | RollbackCompleted)
+    });
     !service.spec.mode.is_job()
+        && !goes_back
         && !needs.any(|on| on.service == service.spec.name && on.condition == DependencyCondition::Completed)
         && !service.unstarted_versions.contains(&task.spec_version)
         && state
