@@ -83,7 +83,7 @@ pub(super) fn needs_all_others(state: &State, service: &Service) -> bool {
     };
     // A paused rollout watches its new tasks, too.
     let is_watched = |task: &Task| {
-        let watch = service.rollout_config().monitor_or_default();
+        let watch = (service.rollout_config().monitor).unwrap_or(crate::sim::operator::DEFAULT_MONITOR);
         let is_young = (task.running_at.max(task.crashed_at)).is_some_and(|at| at + watch > state.time());
         let awaits_answer = task.is_watched
             && task.status.has_outlived_watch.is_none()
