@@ -917,3 +917,24 @@ fn a_rollback_gives_the_only_gpu_back_to_the_waiting_task() {
         "{tasks:?}"
     );
 }
+
+#[test]
+fn a_waiting_task_that_is_current_again_starts_only_after_its_successor_has_ended() {
+    let mut sim = with_early_successor(&["gpu=A"]);
+    let placed = live(&sim).into_iter().find(|t| t.node.is_some());
+    let mut successor = placed.unwrap().clone();
+    (successor.status.state, successor.status.activity) =
+        (TaskState::Preparing, model::object::Activity::Fetching);
+    put(&mut sim, Object::Task(successor.into()));
+    let waiting = live(&sim).into_iter().find(|t| t.node.is_none());
+    let image = waiting.unwrap().spec.container.image.clone();
+    sim.update(|s| s.task.container.image = image);
+    for _ in 0..20 {
+        sim.settle();
+        let tasks = sim.tasks("web").into_iter();
+        let holders = tasks.filter(|t| t.desired == DesiredState::Running && !t.granted.is_empty());
+        assert!(holders.count() <= 1, "{:?}", sim.tasks("web"));
+        sim.step_agents();
+    }
+    assert_eq!(sim.running().len(), 1, "{:?}", sim.tasks("web"));
+}

@@ -483,7 +483,7 @@ fn start_prepared(
             continue;
         };
         let is_taken = (tasks.iter())
-            .filter(|t| t.id != waiting.id && !unstarted::is_fetching_successor(t, waiting))
+            .filter(|t| t.id != waiting.id && !unstarted::is_fetching_successor(service, t, waiting))
             .any(|t| t.fills_slot() || may_have_process(scratch, t));
         if is_taken || leaving.contains(&slot) {
             continue;

@@ -370,6 +370,11 @@ impl Service {
             || (task.spec.runs_like(&self.spec.task) && self.has_host_ports(task))
     }
 
+    /// Whether `task` takes the place of `old` in a rollout. This is false if the service has returned to the spec of `old`.
+    pub fn is_successor(&self, task: &Task, old: &Task) -> bool {
+        task.spec_version > old.spec_version && !self.is_current(old)
+    }
+
     /// Whether a task has the present host ports of the service, or will get them.
     fn has_host_ports(&self, task: &Task) -> bool {
         if task.status.state == TaskState::New {

@@ -9,9 +9,9 @@ use super::begun::is_attempt;
 use super::lost::has_died_with_its_host;
 use super::restart::{Restart, ended_by_itself, restart_after};
 
-/// Whether `task` has a later spec than `old`, and still waits for its image.
-pub(super) fn is_fetching_successor(task: &Task, old: &Task) -> bool {
-    task.spec_version > old.spec_version
+/// Whether `task` is the successor of `old`, and still waits for its image.
+pub(super) fn is_fetching_successor(service: &Service, task: &Task, old: &Task) -> bool {
+    service.is_successor(task, old)
         && task.is_live()
         && (task.status.state, task.status.activity) == (TaskState::Preparing, Activity::Fetching)
 }
@@ -29,7 +29,7 @@ pub(super) fn split<'t>(service: &Service, tasks: &'t [Arc<Task>]) -> (&'t [Arc<
         old.desired.is_live() && !old.was_lost && (ended_by_itself(old) || has_died_with_its_host(old));
     // A fetch gives way only once. Otherwise a crash loop would never let it finish.
     let is_first = !own.iter().any(|t| is_attempt(service, rollout.started_at, t));
-    let gives_way = |t: &Arc<Task>| !t.is_live() || (is_first && is_fetching_successor(t, old));
+    let gives_way = |t: &Arc<Task>| !t.is_live() || (is_first && is_fetching_successor(service, t, old));
     let restarts = has_just_ended
         && !service.is_current(old)
         && later.iter().all(gives_way)

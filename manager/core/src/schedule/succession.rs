@@ -11,8 +11,7 @@ pub(super) fn replaces(state: &State, task: &Task, old: &Task) -> bool {
     // Parallel runs of a job do not replace each other. Nor does an outdated task replace its own successor that starts first.
     let starts_first = || {
         old.desired == DesiredState::Running
-            && old.spec_version > task.spec_version
-            && state.service(task.service).is_some_and(|s| !s.is_current(task))
+            && (state.service(task.service)).is_some_and(|s| s.is_successor(old, task))
     };
     let follows = || (old.iteration == task.iteration && !starts_first()) || !old.desired.is_live();
     task.desired == DesiredState::Ready && same && follows()
