@@ -1,7 +1,7 @@
 //! Changes to a service that need no new tasks, such as scaling, do not affect its rollout, its history, or the spec
 //! for a rollback (D4, D5).
 
-use model::object::Object;
+use model::object::{Object, UpdateState, UpdateStatus};
 
 use super::Seen;
 use crate::sim::log::Source;
@@ -20,7 +20,11 @@ pub(super) fn check(seen: &Seen<'_>) -> Result<(), String> {
         if seen.source != Source::Admit || !scaled {
             continue;
         }
-        if before.update != after.update {
+        // A deploy also tries a failed rollout again.
+        let has_failed = |u: &UpdateStatus| u.state == UpdateState::Paused && !u.failed_slots.is_empty();
+        let is_retry = before.update.as_ref().is_some_and(has_failed)
+            && (after.update.as_ref()).is_some_and(|u| u.state == UpdateState::Updating);
+        if before.update != after.update && !is_retry {
             return Err(format!(
                 "scaling_is_no_rollout (D4): a change of service {} needed no rollout, but it changed the present rollout to {:?} from {:?}",
                 after.spec.name, after.update, before.update
