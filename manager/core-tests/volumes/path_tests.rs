@@ -1,16 +1,18 @@
 //! Tests of the homes of host paths, from the answers of the nodes to the nodes of tasks.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
 
 use manager_core::admit::{self, Admitted, Refusal};
 use manager_core::schedule::path_homes::node_of;
 use manager_core::volumes::admission::paths::{adoption, nodes_after, questions, search};
 use manager_core::volumes::path_listing;
-use model::object::{Availability, NodeState, Service, StackPoint};
+use model::object::{Availability, NodeState, Object, Service, StackPoint};
 use model::spec::PathContent::{Empty, Files, Missing};
 use model::spec::{
-    FoundPath, FoundPaths, Mount, MountKind, PathContent, Reading, STACK_LABEL, ServiceMode, ServiceSpec,
-    StackOrigin, StackSource, StackSpec, VOLUME_SCOPE_LABEL,
+    FoundPath, FoundPaths, Mount, MountKind, OnDisconnect, PathContent, Reading, STACK_LABEL, ServiceMode,
+    ServiceSpec, StackOrigin, StackSource, StackSpec, VOLUME_SCOPE_LABEL,
 };
 use model::{Level, NodeId};
 
@@ -632,6 +634,76 @@ fn the_home_of_a_path_outlives_its_service() {
         create(&mut sim, name, contents);
         assert_eq!(sim.host_of(name), home, "{name} {contents:?} {adopted:?}");
     }
+}
+
+/// A cluster in which n2 has got the first task of `shop_db`, and has failed before it reported on that task.
+fn with_unreported_first_task(stack: StackSpec) -> Sim {
+    let mut sim = Sim::new(2);
+    sim.node_spec(1, |spec| spec.availability = Availability::Pause);
+    sim.dead.insert(NodeId(2));
+    sim.run_up(stack);
+    assert_eq!(sim.hosts_of("shop_db"), [2].into());
+    sim.node_spec(1, |spec| spec.availability = Availability::Active);
+    sim
+}
+
+#[test]
+fn a_first_task_on_a_silent_node_holds_its_path_there() {
+    // The files choose n2, or nothing does.
+    for contents in [[Empty, Files], [Empty, Empty]] {
+        let mut spec = db();
+        spec.task.on_disconnect = OnDisconnect::StopAfter(Duration::from_secs(15));
+        let mut stack = up(vec![spec], &contents);
+        stack.source = None;
+        let mut sim = with_unreported_first_task(stack);
+        sim.node_seen(2, NodeState::Down);
+        // The lease has ended, so the next plan gives the task up.
+        sim.reopen(|mut object| {
+            if let Object::Node(node) = &mut object
+                && node.id == NodeId(2)
+            {
+                Arc::make_mut(node).status.silent = Duration::from_secs(600);
+            }
+            Some(object)
+        });
+        sim.run(20);
+        assert!(sim.waits("shop_db").contains("n2"), "{contents:?}");
+        sim.dead.clear();
+        sim.node_seen(2, NodeState::Ready);
+        sim.run(20);
+        assert_eq!(node_of(sim.stored("shop_db"), PATH), Some(NodeId(2)));
+    }
+}
+
+#[test]
+fn the_removal_of_a_node_that_was_lost_with_the_first_task_starts_nothing_elsewhere() {
+    for state in [NodeState::Down, NodeState::Disconnected] {
+        let mut stack = up(vec![db()], &[Empty, Empty]);
+        stack.source = None;
+        let mut sim = with_unreported_first_task(stack.clone());
+        sim.node_seen(2, state);
+        sim.run(5);
+        sim.admit(admit::remove_nodes(&sim.state, &["n2".into()], true));
+        stack.found_paths = found(&[Empty]);
+        assert!(sim.run_up(stack).contains("waits for /srv/db"));
+        assert!(sim.waits("shop_db").contains("volume adopt /srv/db"));
+    }
+}
+
+#[test]
+fn a_project_that_returns_is_refused_while_the_node_of_its_first_task_is_silent() {
+    let mut sim = with_unreported_first_task(up(vec![db()], &[Empty, Files]));
+    sim.admit(admit::remove_stacks(&sim.state, &["shop".into()]));
+    sim.loses(2);
+    let mut again = up(vec![db()], &[Empty]);
+    let refusal = sim.try_up(again.clone()).unwrap_err().to_string();
+    assert!(
+        refusal.contains("may be on n2") && refusal.contains("--start-empty"),
+        "{refusal}"
+    );
+    again.starts_empty = true;
+    sim.run_up(again);
+    assert_eq!(sim.host_of("shop_db"), 1);
 }
 
 #[test]

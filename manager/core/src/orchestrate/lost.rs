@@ -8,6 +8,7 @@ use model::spec::{OnDisconnect, RestartCondition};
 use model::task_state::{DesiredState, TaskState};
 use model::{NodeId, ServiceId, TaskId};
 
+use crate::schedule::path_homes;
 use crate::state::{Scratch, State};
 
 /// Whether a task is lost with its node: the node was removed, or has been silent for longer than the disconnect rule of
@@ -132,6 +133,7 @@ pub(super) fn review(scratch: &mut Scratch, id: TaskId) {
         resume(scratch, &task);
         return;
     }
+    path_homes::record_loss(scratch, &task);
     let is_reached = task.spec.on_disconnect == OnDisconnect::Keep
         && scratch.node(node).is_some_and(|n| n.status.host_answers);
     let loss = if is_reached {

@@ -12,6 +12,7 @@ use model::object::{
     Availability, Cluster, KeptHomes, Node, NodeState, Object, PathHome, PathStage, Service, Task,
 };
 use model::spec::{Mount, TaskSpec, VolumeScope};
+use model::task_state::DesiredState;
 use model::{Level, NodeId, ServiceId};
 
 use super::constraint::all_hold;
@@ -345,6 +346,32 @@ pub(crate) fn record_use_of(scratch: &mut Scratch, service: &Service, spec: &Tas
             for task in Vec::from_iter(first.map(|task| task.id)) {
                 scratch.edit_task(task, |t| t.new_folders.retain(|own| *own != path));
             }
+        }
+    }
+}
+
+/// Makes the node of a lost task the home of its written paths that have none. The task may have started without a report.
+pub(crate) fn record_loss(scratch: &mut Scratch, task: &Task) {
+    let may_run = task.desired != DesiredState::Ready && !task.status.state.is_terminal();
+    let Some(service) = scratch.service(task.service).filter(|_| may_run).cloned() else {
+        return;
+    };
+    let written = task.spec.written_paths();
+    for path in homed_paths(&service, &task.spec) {
+        let need = PathNeed::present(scratch, &service, &task.spec, &path).0;
+        // The files of a share are not lost with the node.
+        let is_open = written.contains(&path) && !need.is_settled() && need.share.is_none();
+        let Some(node) = need.used_by(scratch, &service, task).filter(|_| is_open) else {
+            continue;
+        };
+        let mut home = PathHome::new(&path, PathStage::Used, [node]);
+        if need.stage == PathStage::New {
+            // The node may not have made the folder yet.
+            home.stage = PathStage::New;
+        }
+        if service.path_home(&path) != Some(&home) {
+            scratch.edit_service(service.id, |s| s.set_path_home(home));
+            remember(scratch, service.id);
         }
     }
 }

@@ -342,9 +342,10 @@ fn begin_life(cluster: &mut Cluster, first_node: NodeId) {
 
 /// Marks the unfinished tasks of a removed node as Orphaned.
 pub(crate) fn orphan(scratch: &mut Scratch, id: NodeId, why: &str) {
-    let tasks: Vec<_> = scratch.tasks_of_node(id).map(|t| t.id).collect();
+    let tasks: Vec<_> = scratch.tasks_of_node(id).cloned().collect();
     for task in tasks {
-        crate::orchestrate::give_up(scratch, task, why);
+        crate::schedule::path_homes::record_loss(scratch, &task);
+        crate::orchestrate::give_up(scratch, task.id, why);
     }
 }
 

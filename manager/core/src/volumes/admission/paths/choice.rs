@@ -454,8 +454,13 @@ impl Clues<'_> {
                 host_names(self.state, holders)
             ));
         }
+        // A removed service of the stack may have run its first task on a node that has not reported it.
+        let mut removed =
+            (self.beside.iter()).filter(|old| service_named(self.state, &old.spec.name).is_none());
+        let is_first_use = !removed.any(|old| old.spec.task.written_paths().iter().any(|own| own == path));
         // The user has made the folder beside the project, or has asked for that.
         let is_meant = project_node(self.request)
+            .filter(|_| is_first_use)
             .is_some_and(|here| self.has(here, path, PathContent::Empty) || self.is_created_by_node(path));
         let would_start = found
             .about(path)
