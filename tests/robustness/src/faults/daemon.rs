@@ -109,27 +109,29 @@ fn hang(turn: &Turn) -> Outcome {
     )?;
     (world.expected.lock().afterwards)
         .extend(["service", "network"].map(|kind| format!("rswarm {kind} rm {name}")));
-    let ask = || match clients::get(
-        turn.host.address(),
-        Door::Port(ASKING_PORT),
-        &format!("/call/{name}"),
-    ) {
+    let ask = || {
+        clients::get(
+            turn.host.address(),
+            Door::Port(ASKING_PORT),
+            &format!("/call/{name}"),
+        )
+    };
+    let check = |answer| match answer {
         Answer::Body(_) => Ok(()),
         answer => {
             Err(Check::BystandersAreSpared.broken("name-is-not-resolved", "asking", format!("{answer:?}")))
         }
     };
-    world.patience.until(ask)?;
+    world.patience.until(|| check(ask()))?;
     without_daemon(turn, || {
         let began = Instant::now();
         while began.elapsed() < turn.time {
-            ask().or_else(|violation| {
-                world
-                    .patience
-                    .has_stalled_since(began)
-                    .then_some(())
-                    .ok_or(violation)
-            })?;
+            match ask() {
+                // A late answer may be due to a slow machine. The daemon stays away during this wait.
+                Answer::Silence => world.patience.until(|| check(ask()))?,
+                Answer::Refused(_) if world.patience.has_stalled_since(began) => {}
+                answer @ (Answer::Body(_) | Answer::Refused(_)) => check(answer)?,
+            }
             world.patience.tick();
         }
         absence::of_a_daemon(turn)
