@@ -126,11 +126,13 @@ fn hang(turn: &Turn) -> Outcome {
     without_daemon(turn, || {
         let began = Instant::now();
         while began.elapsed() < turn.time {
-            match ask() {
-                // A late answer may be due to a slow machine. The daemon stays away during this wait.
-                Answer::Silence => world.patience.until(|| check(ask()))?,
-                Answer::Refused(_) if world.patience.has_stalled_since(began) => {}
-                answer @ (Answer::Body(_) | Answer::Refused(_)) => check(answer)?,
+            // A late answer may be due to a slow machine. The daemon stays away during this wait.
+            let outcome = world.patience.until(|| match ask() {
+                Answer::Silence => check(Answer::Silence).map(Ok),
+                answer @ (Answer::Body(_) | Answer::Refused(_)) => Ok(check(answer)),
+            })?;
+            if !world.patience.has_stalled_since(began) {
+                outcome?;
             }
             world.patience.tick();
         }
