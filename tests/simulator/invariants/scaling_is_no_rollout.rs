@@ -20,7 +20,7 @@ pub(super) fn check(seen: &Seen<'_>) -> Result<(), String> {
         if seen.source != Source::Admit || !scaled {
             continue;
         }
-        // A deploy also tries a failed rollout again.
+        // A deploy also tries a failed rollout again. The entry does not tell it from plain scaling, which a test of the orchestrator covers.
         let has_failed = |u: &UpdateStatus| u.state == UpdateState::Paused && !u.failed_slots.is_empty();
         let is_retry = before.update.as_ref().is_some_and(has_failed)
             && (after.update.as_ref()).is_some_and(|u| u.state == UpdateState::Updating);
