@@ -640,6 +640,7 @@ fn the_home_of_a_path_outlives_its_service() {
 fn with_unreported_first_task(stack: StackSpec) -> Sim {
     let mut sim = Sim::new(2);
     sim.node_spec(1, |spec| spec.availability = Availability::Pause);
+    sim.describes(2, |about| about.level = Level::OURS);
     sim.dead.insert(NodeId(2));
     sim.run_up(stack);
     assert_eq!(sim.hosts_of("shop_db"), [2].into());
@@ -677,14 +678,21 @@ fn a_first_task_on_a_silent_node_holds_its_path_there() {
 
 #[test]
 fn the_removal_of_a_node_that_was_lost_with_the_first_task_starts_nothing_elsewhere() {
-    for state in [NodeState::Down, NodeState::Disconnected] {
-        let mut stack = up(vec![db()], &[Empty, Empty]);
+    for (state, content) in [
+        (NodeState::Down, Empty),
+        (NodeState::Disconnected, Empty),
+        (NodeState::Down, Missing),
+    ] {
+        let mut stack = up(vec![db()], &[content, content]);
         stack.source = None;
+        stack
+            .missing_folders
+            .extend((content == Missing).then(|| PATH.into()));
         let mut sim = with_unreported_first_task(stack.clone());
         sim.node_seen(2, state);
         sim.run(5);
         sim.admit(admit::remove_nodes(&sim.state, &["n2".into()], true));
-        stack.found_paths = found(&[Empty]);
+        stack.found_paths = found(&[content]);
         assert!(sim.run_up(stack).contains("waits for /srv/db"));
         assert!(sim.waits("shop_db").contains("volume adopt /srv/db"));
     }

@@ -35,7 +35,7 @@ pub enum PathStage {
     Proposed,
     /// As [`Self::Proposed`], and no node has the folder, so the node of that task creates it.
     New,
-    /// A task has started on the home.
+    /// A task has started on the home, or was lost with it and may have started.
     Used,
     /// An operator has chosen the home.
     Adopted,

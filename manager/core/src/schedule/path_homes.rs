@@ -1,6 +1,6 @@
 //! The demands of host paths on the node of a task.
 //!
-//! The node on which a service first starts with a path becomes the home of that path. Later tasks run there or wait, unless another
+//! The node on which a service first starts with a path, or may have, becomes the home of that path. Later tasks run there or wait, unless another
 //! node has the same network share at the path.
 
 use std::cmp::Reverse;
@@ -337,16 +337,22 @@ pub(crate) fn record_use_of(scratch: &mut Scratch, service: &Service, spec: &Tas
     for path in spec.data_paths() {
         let home = after_use(scratch, service, &path);
         if let Some(home) = home.filter(|home| service.path_home(&path) != Some(home)) {
-            scratch.edit_service(id, |s| s.set_path_home(home));
-            remember(scratch, id);
-            // A later start of the same task must not make a vanished folder again.
-            let first = scratch
-                .tasks_of_service(id)
-                .filter(|task| task.new_folders.contains(&path));
-            for task in Vec::from_iter(first.map(|task| task.id)) {
-                scratch.edit_task(task, |t| t.new_folders.retain(|own| *own != path));
-            }
+            store(scratch, id, home);
         }
+    }
+}
+
+/// Stores the record of a path that a service has used.
+fn store(scratch: &mut Scratch, id: ServiceId, home: PathHome) {
+    let path = home.path.clone();
+    scratch.edit_service(id, |s| s.set_path_home(home));
+    remember(scratch, id);
+    // A later start of the same task must not make a vanished folder again.
+    let first = scratch
+        .tasks_of_service(id)
+        .filter(|task| task.new_folders.contains(&path));
+    for task in Vec::from_iter(first.map(|task| task.id)) {
+        scratch.edit_task(task, |t| t.new_folders.retain(|own| *own != path));
     }
 }
 
@@ -361,17 +367,8 @@ pub(crate) fn record_loss(scratch: &mut Scratch, task: &Task) {
         let need = PathNeed::present(scratch, &service, &task.spec, &path).0;
         // The files of a share are not lost with the node.
         let is_open = written.contains(&path) && !need.is_settled() && need.share.is_none();
-        let Some(node) = need.used_by(scratch, &service, task).filter(|_| is_open) else {
-            continue;
-        };
-        let mut home = PathHome::new(&path, PathStage::Used, [node]);
-        if need.stage == PathStage::New {
-            // The node may not have made the folder yet.
-            home.stage = PathStage::New;
-        }
-        if service.path_home(&path) != Some(&home) {
-            scratch.edit_service(service.id, |s| s.set_path_home(home));
-            remember(scratch, service.id);
+        if let Some(node) = need.used_by(scratch, &service, task).filter(|_| is_open) {
+            store(scratch, service.id, PathHome::new(&path, PathStage::Used, [node]));
         }
     }
 }
